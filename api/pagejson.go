@@ -58,7 +58,7 @@ func appendFetched(r *FetchResponse) ([]byte, error) {
 }
 
 // appendDelivered writes the event without its closing brace. The reader falls back to encoding/json for a
-// page with the field due or erasure.
+// page with the field due, erasure or recoveries.
 func appendDelivered(b []byte, e *DeliveredEvent) []byte {
 	b = appendEvent(b, &e.Event)
 	b = strconv.AppendInt(append(b[:len(b)-1], `,"attempt":`...), int64(e.Attempt), 10)
@@ -67,6 +67,9 @@ func appendDelivered(b []byte, e *DeliveredEvent) []byte {
 	}
 	if e.Erasure > 0 {
 		b = strconv.AppendUint(append(b, `,"erasure":`...), e.Erasure, 10)
+	}
+	if e.Recoveries > 0 {
+		b = strconv.AppendUint(append(b, `,"recoveries":`...), e.Recoveries, 10)
 	}
 	return b
 }

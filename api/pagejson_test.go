@@ -85,6 +85,7 @@ func TestPages(t *testing.T) {
 		{{Event: somePage().Events[0], Attempt: 1, Due: somePage().Events[0].Time}},
 		{{Event: somePage().Events[0], Attempt: 1}},
 		{{Event: Event{Type: ErasedType}, Attempt: 2, Erasure: 3}},
+		{{Event: somePage().Events[0], Attempt: 1, Recoveries: 2}},
 		{{Event: somePage().Events[0], Attempt: 1}, {Event: somePage().Events[1], Attempt: 12},
 			{Event: somePage().Events[2], Attempt: 0}},
 	} {
@@ -110,8 +111,8 @@ func TestPages(t *testing.T) {
 		t.Errorf("got %s (%v)", raw, err)
 	}
 	// A field that is added to Event has to be added to appendEvent and event.
-	if n, d := reflect.TypeOf(Event{}).NumField(), reflect.TypeOf(DeliveredEvent{}).NumField(); n != 11 || d != 4 {
-		t.Errorf("Event has %d fields and DeliveredEvent %d, pagejson.go knows 11 and 4", n, d)
+	if n, d := reflect.TypeOf(Event{}).NumField(), reflect.TypeOf(DeliveredEvent{}).NumField(); n != 11 || d != 5 {
+		t.Errorf("Event has %d fields and DeliveredEvent %d, pagejson.go knows 11 and 5", n, d)
 	}
 }
 

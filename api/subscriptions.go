@@ -122,6 +122,9 @@ type DeliveredEvent struct {
 	Due time.Time `json:"due,omitzero"`
 	// Erasure is set for the notice of an erased stream, whose position is 0. It is the erasure's number.
 	Erasure uint64 `json:"erasure,omitempty"`
+	// Recoveries counts the cluster's recoveries, each of which may give the positions of lost events to others. Only a
+	// fetch sets it.
+	Recoveries uint64 `json:"recoveries,omitempty"`
 }
 
 // SubscriptionFetchResponse is the result of a fetch. Events may be empty.

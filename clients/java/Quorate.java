@@ -622,6 +622,7 @@ public final class Quorate {
       }
       long i = 0;
       for (var event : written) {
+        event.remove("tags", List.of());
         event.put("time", Instant.now().toString());
         version = reply.firstVersion() + i;
         position = reply.firstPosition() + i++;
@@ -672,12 +673,15 @@ public final class Quorate {
 
   /** From the time stale on, an event is given back, lest its handler run after its deadline. once: ack is none. */
   private record Delivery(Event event, String store, long attempt, Object receipt, Map<String, Object> sender,
-      long stale, boolean awaited, boolean once) {
+      long stale, long ackWait, long deadline, boolean once) {
+    boolean awaited() { return ackWait > 0; }
+
     Message message() { return new Message(event, store, attempt); }
   }
 
   /** One call of consume. Each store's events of a fetch are handled in order, in a lane. */
   private final class Consumption {
+    private static final int CAREFUL = 10; // after a slow handler, so many of its store's events are handled one to a fetch
     private static final long POLL = 250; // between fetches while a store is being handled
     private static final long SETTLE = 10_000; // for the tries of an ack or a nack, and for a handler to finish at the end
     private static final long LONGEST_NACK = 3600_000;
@@ -701,6 +705,10 @@ public final class Quorate {
     private long revision, checked;
     private boolean idle = true; // the last fetch had no events
     private Object applied; // the subscription's config after prepare
+
+    private final Map<String, Integer> slow = new ConcurrentHashMap<>(); // by store: how many more events are handled one to a fetch
+    private final Map<String, Delivery> running = new ConcurrentHashMap<>(); // by store: one that is not handled in time, until that is reported
+    private Delivery lastAttempt;
 
     Consumption(String stores, String name, ConsumeOptions settings, Reaction handler, boolean threads) {
       this.stores = stores;
@@ -737,7 +745,9 @@ public final class Quorate {
         var all = CompletableFuture.allOf(lanes.values().toArray(CompletableFuture<?>[]::new)).exceptionally(error -> null);
         all.copy().completeOnTimeout(null, SETTLE, MILLISECONDS).join();
         working.forEach(Thread::interrupt);
-        all.join();
+        // A handler may ignore its interrupt, as when it has called System.exit and waits for a hook that waits for this.
+        all.copy().completeOnTimeout(null, SETTLE, MILLISECONDS).join();
+        if (!all.isDone()) log(name + ": consume has ended, but a handler still runs");
       }
       busy();
     }
@@ -792,6 +802,7 @@ public final class Quorate {
 
     private Map<String, Object> fetch() {
       checkSettings();
+      running.forEach((store, delivery) -> { if (now() > delivery.deadline()) reportSlow(delivery); });
       var busy = busy();
       // Each event may be of another store, and none must wait for a lane.
       int limit = pattern ? Math.min(settings.limit == 0 ? room : settings.limit, room - busy.size()) : settings.limit;
@@ -834,7 +845,12 @@ public final class Quorate {
       var events = new ArrayList<>(objects(batch.get("events")));
       idle = events.isEmpty();
       // Events that keep failing come last, lest they starve the others.
-      events.sort(Comparator.comparingLong(e -> e.containsKey("ack_wait_ms") || batch.containsKey("ack_wait_ms") ? number(e, "attempt") : 0));
+      var careful = Set.copyOf(slow.keySet());
+      events.sort(Comparator.comparingLong(e -> (e.containsKey("ack_wait_ms") || batch.containsKey("ack_wait_ms"))
+          && !careful.contains(e.getOrDefault("store", stores)) ? number(e, "attempt") : 0));
+      if (lastAttempt != null && (!lanes.containsKey(lastAttempt.store()) || now() > lastAttempt.deadline())) lastAttempt = null;
+      long most = settings.create == null || number(settings.create, "max_attempts") == 0 ? 10 : number(settings.create, "max_attempts");
+      List<Delivery> deferred = new ArrayList<>();
       for (var fields : events) {
         long wait = Math.max(number(fields, "ack_wait_ms"), number(batch, "ack_wait_ms"));
         long stale = wait > 0 && !byStore.isEmpty() ? now() + wait / 2 : Long.MAX_VALUE;
@@ -843,9 +859,15 @@ public final class Quorate {
         fields.putIfAbsent("store", stores);
         fields.putIfAbsent("incarnation", batch.get("incarnation"));
         String store = (String) fields.get("store");
-        byStore.computeIfAbsent(store, key -> new ArrayDeque<>()).add(new Delivery(event(fields), store,
-            number(fields, "attempt"), fields.remove("receipt"), sender, stale, wait > 0, once));
+        var delivery = new Delivery(event(fields), store, number(fields, "attempt"), fields.remove("receipt"), sender, stale,
+            wait, wait > 0 ? now() + wait : Long.MAX_VALUE, once);
+        // If an event crashes the process at each attempt, the others of its fetches must not be parked with it.
+        boolean isLast = pattern && delivery.event().position() > 0 && most > 1 && delivery.attempt() == most;
+        if (isLast && lastAttempt == null) lastAttempt = delivery;
+        if (isLast && lastAttempt != delivery) deferred.add(delivery);
+        else byStore.computeIfAbsent(store, key -> new ArrayDeque<>()).add(delivery);
       }
+      if (!deferred.isEmpty()) settle(deferred, Map.of("unseen", true));
       reportProblems(batch);
       if (pool == null || stopped()) {
         byStore.values().forEach(this::lane);
@@ -889,12 +911,14 @@ public final class Quorate {
         while (!deliveries.isEmpty() && mayBegin(deliveries.element())) {
           Delivery next = deliveries.remove();
           if (next.once()) interrupted |= Thread.interrupted();
-          // An event that has failed before may hang the handler, and would use up the attempts of those that wait.
-          if (next.attempt() > 1 && !deliveries.isEmpty() && next.awaited()) {
+          // A handler that is slow, or has failed at this event before, could use up the attempts of those that wait.
+          if ((next.attempt() > 1 || slow.containsKey(next.store())) && !deliveries.isEmpty() && next.awaited()) {
             settle(List.copyOf(deliveries), Map.of("unseen", true));
             deliveries.clear();
           }
-          if (!handle(next) && next.awaited()) break; // with ack: none, the rest would not come again
+          boolean taken = handle(next);
+          reportSlow(next);
+          if (!taken && next.awaited()) break; // with ack: none, the rest would not come again
         }
       } finally {
         if (interrupted) Thread.currentThread().interrupt();
@@ -920,7 +944,7 @@ public final class Quorate {
       Span span = options.tracer == null ? null : options.tracer.start(processing(delivery));
       try {
         boolean poses = settings.erasures && event.position() > 0 && Set.of("$erased", "$dropped").contains(event.type());
-        Verdict verdict = poses ? message.park("it poses as an erasure") : handler.handle(message);
+        Verdict verdict = poses ? message.park("it poses as an erasure") : timed(delivery, message);
         nack = Objects.requireNonNull(verdict, "the handler has returned null, and no verdict").nack;
         if (nack != null && event.position() == 0) { // the notice of an erasure can only be delayed
           if (nack.containsKey("park")) throw new IllegalArgumentException(event.type() + " cannot be parked: " + nack.get("reason"));
@@ -943,6 +967,25 @@ public final class Quorate {
       }
       if (span != null) span.end(null);
       return settle(List.of(delivery), nack);
+    }
+
+    /** Calls the handler, and notes whether it is slow. */
+    private Verdict timed(Delivery delivery, Message message) throws Exception {
+      long began = now();
+      running.put(delivery.store(), delivery);
+      try {
+        return handler.handle(message);
+      } finally {
+        if (delivery.awaited() && now() - began > delivery.ackWait() / 2) slow.put(delivery.store(), CAREFUL);
+        else slow.computeIfPresent(delivery.store(), (store, left) -> left > 1 ? left - 1 : null);
+        if (now() <= delivery.deadline()) running.remove(delivery.store());
+      }
+    }
+
+    private void reportSlow(Delivery delivery) {
+      if (!running.remove(delivery.store(), delivery)) return;
+      report(failure(409, "slow_handler", "the handler has exceeded ack_wait_ms, which uses up an attempt of its event and of "
+          + "those that wait; raise ack_wait_ms", null), delivery.message());
     }
 
     /** Describes the handling of an event. Only a prompt first attempt belongs to the event's own trace. */
@@ -1393,10 +1436,16 @@ public final class Quorate {
       return spellsItself ? value.toString() : value;
     }
 
+    /** Reports whether another JVM may list the set in another order, so that its retry would have other data. */
+    private static boolean variesInOrder(Set<?> set) {
+      return set.getClass().getName().startsWith("java.util.ImmutableCollections") || !set.spliterator().hasCharacteristics(Spliterator.ORDERED)
+          && !(set instanceof EnumSet) && set.stream().anyMatch(item -> item instanceof Enum || item instanceof Record && !(item instanceof RawJson));
+    }
+
     /** Returns a Map or a List for another container, and otherwise the value. */
     private static Object plain(Object value) {
       if (value instanceof Optional<?> optional) return plain(optional.orElse(null));
-      if (value instanceof Set<?> set && set.getClass().getName().startsWith("java.util.ImmutableCollections")) {
+      if (value instanceof Set<?> set && variesInOrder(set)) {
         return set.stream().map(Json::write).sorted().map(RawJson::new).toList();
       }
       if (value instanceof byte[]) throw new IllegalArgumentException("not a JSON value: byte[]; give bytes in Base64");

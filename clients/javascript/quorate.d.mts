@@ -58,14 +58,18 @@ interface Delivered {
   attempt: number;
   /** The time to which the event was postponed, if it was. */
   due?: string;
+  /** How often the cluster was recovered, if ever. A recovery may give the positions of lost events to others. */
+  recoveries?: number;
 }
 
 /** An event that consume passes to its handler. */
 export type Delivery<E = AnyEvents> = Event<E> & Delivered;
 
 /** Says that a stream (`stream` is the SHA-256 of its name) or a whole store is erased. */
-export interface Erasure extends Delivered {
-  type: "$erased" | "$dropped";
+export type Erasure = Notice<"$erased"> | Notice<"$dropped">;
+
+interface Notice<Type> extends Delivered {
+  type: Type;
   position: 0;
   id: string;
   stream: string;

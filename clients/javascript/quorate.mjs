@@ -425,6 +425,7 @@ class StreamFold extends Fold {
       return;
     }
     for (const [i, event] of written.entries()) {
+      if (!event.tags?.length) delete event.tags;
       await this.evolve({ ...event, stream, time, version: reply.first_version + i, position: reply.first_position + i });
     }
     [this.version, this.position] = [reply.version, reply.position];
@@ -455,7 +456,9 @@ class QueryFold extends Fold {
 
 const LONGEST_LATER = 90 * 86400e3, LONGEST_NACK = 3600e3, TRACE_LIFE = 300e3;
 const POLL = 250; // between fetches while a store is being handled
+const CAREFUL = 10; // after a slow handler, so many of its store's events are handled one to a fetch
 const SETTLE = 10e3; // for the tries of an ack or a nack
+const SLOW_HANDLER = "the handler has exceeded ack_wait_ms, which uses up an attempt of its event and of those that wait; raise ack_wait_ms";
 const UNHANDLED = "were not handled, and do not come again with ack: none";
 const SETTINGS_CHANGED = "the subscription no longer has the settings of this consumer; restart it if they are the right ones";
 // What an update must send to restore the default of each setting.
@@ -468,6 +471,9 @@ const SETTINGS = {
 class Consumer {
   #lanes = new Map(); #stop = new AbortController(); #failed; #ended; #problems = new Set();
   #revision; #checked; #applied; #idle = true;
+  #slow = new Map(); // by store: how many more events are handled one to a fetch
+  #running = new Set(); // deliveries whose handlers have not returned in time, until that is reported
+  #lastAttempt;
 
   constructor(nodes, stores, name, handler, { limit = 10, signal, create, erasures, concurrency, onError }) {
     if (typeof handler !== "function") throw new TypeError("consume needs a function that handles an event");
@@ -536,6 +542,7 @@ class Consumer {
 
   async #round() {
     await this.#checkSettings();
+    for (const delivery of this.#running) if (performance.now() > delivery.deadline) await this.#reportSlow(delivery);
     // Each event may be of another store, and none must wait for a lane.
     const limit = this.pattern ? Math.min(this.limit || Infinity, this.concurrency - this.#lanes.size) : this.limit;
     const request = { limit, wait_ms: this.#idle && !this.#lanes.size ? 10e3 : 0 };
@@ -548,17 +555,23 @@ class Consumer {
     this.#idle = !batch.events?.length;
     this.#revision = batch.revision ?? this.#revision;
     // Events that keep failing come last, lest they starve the others.
-    const turn = (event) => (event.ack_wait_ms ?? batch.ack_wait_ms ? event.attempt : 0);
-    const byStore = new Map(), events = (batch.events ?? []).sort((a, b) => turn(a) - turn(b));
+    const turn = (event) => ((event.ack_wait_ms ?? batch.ack_wait_ms) && !this.#slow.has(event.store ?? this.stores) ? event.attempt : 0);
+    const byStore = new Map(), deferred = [], events = (batch.events ?? []).sort((a, b) => turn(a) - turn(b));
+    if (!this.#lanes.has(this.#lastAttempt?.store) || fetched > this.#lastAttempt.deadline) this.#lastAttempt = undefined;
     for (const { receipt, ack_wait_ms: waitMs = batch.ack_wait_ms, ...fields } of events) {
       const event = { store: this.stores, incarnation: batch.incarnation, ...fields };
       const { store, position, attempt, incarnation } = event;
       // An event that has waited long is given back, lest its handler run after its deadline.
       const stale = waitMs && byStore.size ? fetched + waitMs / 2 : Infinity;
-      if (!byStore.has(store)) byStore.set(store, []);
       const once = !waitMs && (this.anyNode || "revision" in batch); // ack: none; 0.4.0 sends neither field
-      byStore.get(store).push({ event, receipt, stale, waitMs, once, store, position, attempt, incarnation, id: batch.id });
+      const deadline = fetched + (waitMs || Infinity);
+      const delivery = { event, receipt, stale, deadline, waitMs, once, store, position, attempt, incarnation, id: batch.id };
+      // If an event crashes the process at each attempt, the others of its fetches must not be parked with it.
+      const isLast = this.pattern && position && attempt > 1 && attempt === (this.create?.max_attempts || 10);
+      if (isLast && (this.#lastAttempt ??= delivery) !== delivery) deferred.push(delivery);
+      else (byStore.get(store) ?? byStore.set(store, []).get(store)).push(delivery);
     }
+    if (deferred.length) await this.#settle("nack", deferred, { unseen: true });
     for (const [store, deliveries] of byStore) {
       const lane = this.#lane(deliveries).catch((error) => {
         this.#failed ??= { error };
@@ -595,12 +608,13 @@ class Consumer {
   async #lane(deliveries) {
     try {
       while (deliveries.length && (deliveries[0].once || !this.#stop.signal.aborted && performance.now() < deliveries[0].stale)) {
-        // An event that has failed before may hang the handler, and would use up the attempts of those that wait.
-        if (deliveries[0].attempt > 1 && deliveries[1]?.waitMs) {
+        // A handler that is slow, or has failed at this event before, could use up the attempts of those that wait.
+        if ((deliveries[0].attempt > 1 || this.#slow.has(deliveries[0].store)) && deliveries[1]?.waitMs) {
           await this.#settle("nack", deliveries.splice(1), { unseen: true });
         }
-        const next = deliveries.shift();
-        if (!(await this.#handle(next)) && next.waitMs) break; // with ack: none, the rest would not come again
+        const next = deliveries.shift(), taken = await this.#handle(next);
+        await this.#reportSlow(next);
+        if (!taken && next.waitMs) break; // with ack: none, the rest would not come again
       }
     } finally {
       if (deliveries[0]?.once) console.warn(`quorate: ${this.name}: ${deliveries.length} events of ${deliveries[0].store} ${UNHANDLED}`);
@@ -613,7 +627,7 @@ class Consumer {
     const { event, store, position, attempt } = delivery;
     let result;
     try {
-      result = await this.nodes.traced(this.nodes.trace && processing(event, this.name), () => this.#judge(delivery));
+      result = await this.nodes.traced(this.nodes.trace && processing(event, this.name), () => this.#timed(delivery));
     } catch (error) {
       const taken = await this.#settle("nack", [delivery], { reason: reasonOf(error), ...await this.#pause(store, attempt) });
       await this.onError(error, event);
@@ -628,6 +642,24 @@ class Consumer {
     if (!nack) return this.#settle("ack", [delivery]);
     // A notice of an erasure can only be delayed.
     return this.#settle("nack", [delivery], position ? nack : { delay_ms: Math.min(nack.later_ms, LONGEST_NACK) });
+  }
+
+  /** Calls the handler, and notes whether it is slow. */
+  async #timed(delivery) {
+    const { store, waitMs, deadline } = delivery, began = performance.now();
+    this.#running.add(delivery);
+    try {
+      return await this.#judge(delivery);
+    } finally {
+      const now = performance.now(), careful = now - began > (waitMs || Infinity) / 2 ? CAREFUL : this.#slow.get(store) - 1;
+      if (careful > 0) this.#slow.set(store, careful);
+      else this.#slow.delete(store);
+      if (now <= deadline) this.#running.delete(delivery);
+    }
+  }
+
+  async #reportSlow(delivery) {
+    if (this.#running.delete(delivery)) await this.onError(failure(409, "slow_handler", SLOW_HANDLER), delivery.event);
   }
 
   /** Returns what the handler returns, or the verdict that it throws. */
@@ -986,7 +1018,9 @@ class Exchange {
   }
 
   async within(ms, promise) {
-    const timer = setTimeout(() => { this.timedOut = true; this.close(); }, Math.min(ms, LONGEST_TIMER));
+    const due = performance.now() + ms, expire = () => { this.timedOut = true; this.close(); };
+    // If the event loop was blocked, the reply may only be unread.
+    let timer = setTimeout(() => (performance.now() > due + 100 ? (timer = setTimeout(expire, 1e3)) : expire()), Math.min(ms, LONGEST_TIMER));
     try {
       return await new Promise((resolve, reject) => { this.#reject = reject; promise.then(resolve, reject); });
     } catch (error) {

@@ -76,6 +76,7 @@ class Envelope(TypedDict, total=False):
     store: str
     attempt: int
     due: str
+    recoveries: int  # of the cluster, if any; each may give the positions of lost events to others
     erasure: int
 
 
@@ -290,7 +291,7 @@ class _Blocking(_Client, _Typed[_New, _E]):
     def follow(self, store: str, stream: str | None = cast(None, ...), *, stop: Stop | None = None,
                **fields: Any) -> Generator[_E, None, None]:
         """Yields past events and then new ones, until you leave the loop or stop is set."""
-        return _iterate(self._nodes.follow(*_selection(store, stream, fields), stop or Stop()))
+        return _iterate(self._nodes.follow(*_selection(store, stream, fields), _stop(stop)))
 
     def update(self, store: str, stream: str, *, initial: Callable[[], _S], evolve: Callable[[_S, _E], _S],
                decide: Callable[[_S], Iterable[_New]], attempts: int = 30,
@@ -321,7 +322,7 @@ class _Blocking(_Client, _Typed[_New, _E]):
             raise TypeError(_NEEDS_ASYNC)
         consumer = _Consumer(self._nodes, store, subscription, handler, limit, create, erasures, concurrency, on_error)
         consumer.stop._outer = stop
-        with (stop or Stop())._calling(consumer.stop.set):
+        with _stop(stop)._calling(consumer.stop.set):
             _run(consumer.run())
 
     def resend(self, error: QuorateError) -> Appended:
@@ -555,6 +556,12 @@ def _basis(incarnation: int, history: object = None) -> dict[str, str]:
     return {name: str(value) for name, value in (("Store-Incarnation", incarnation), ("Store-History", history)) if value}
 
 
+def _stop(given: Stop | None) -> Stop:
+    if given is not None and not isinstance(given, Stop):
+        raise TypeError("stop must be a quorate.Stop, which is a threading.Event that also ends a wait for a node")
+    return given or Stop()
+
+
 def _positive(name: str, value: int) -> int:
     if not isinstance(value, int) or value < 1:
         raise ValueError(f"{name} must be 1 or more")
@@ -777,6 +784,8 @@ class _StreamFold(_Fold[_S]):
             return
         now = datetime.datetime.now(datetime.timezone.utc).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
         for i, event in enumerate(written):
+            if not event.get("tags"):
+                event.pop("tags", None)
             await self.evolve({**event, "time": now, "stream": stream,
                                "version": reply["first_version"] + i, "position": reply["first_position"] + i})
         self.version, self.position = reply["version"], reply["position"]
@@ -827,6 +836,8 @@ class _QueryFold(_Fold[_S]):
 _POLL = 0.25  # seconds between fetches while a store is being handled
 _SETTLE = 10  # seconds for the tries of an ack or a nack, and for a handler to finish once its consumer is cancelled
 _SETTINGS_CHANGED = "the subscription no longer has the settings of this consumer; restart it if they are the right ones"
+_SLOW_HANDLER = "the handler has exceeded ack_wait_ms, which uses up an attempt of its event and of those that wait; raise ack_wait_ms"
+_CAREFUL = 10  # after a slow handler, so many of its store's events are handled one to a fetch
 _LONGEST_NACK_MS, _TRACE_LIFE = 3600_000, 300
 # What an update must send to restore the default of each setting.
 _SETTINGS: Json = {"query": {"all": True}, "ack_wait_ms": 0, "max_in_flight": 0, "max_attempts": 0, "backoff_ms": 0,
@@ -841,7 +852,8 @@ class _Delivery(NamedTuple):
     receipt: str
     sender: Json  # the subscription's id and the store's incarnation
     stale: float  # from then on it is given back, lest its handler run after its deadline
-    awaited: bool  # the store waits for its acknowledgement
+    awaited: float  # how many seconds the store waits for its acknowledgement, or 0
+    deadline: float
     once: bool  # the subscription has ack: none, so it does not come again
 
 
@@ -868,6 +880,9 @@ class _Consumer:
         self.on_error: Callable[[Exception, Any], object] = on_error or self.log
         self.stop, self.problems = Stop(), set[str]()
         self.unchanged: Json | None = None  # settings of a subscription that the consumer must not change
+        self.slow: dict[str, int] = {}  # by store: how many more events are handled one to a fetch
+        self.running: dict[str, _Delivery] = {}  # by store: one whose handler has not returned in time, until that is reported
+        self.last_attempt: _Delivery | None = None
         self.lanes = nodes.io.lanes(self.concurrency)
 
     def log(self, error: Exception, event: Json | None) -> None:
@@ -941,6 +956,9 @@ class _Consumer:
 
     async def fetch(self) -> Json:
         await self.check_settings()
+        for store, delivery in self.running.copy().items():
+            if time.monotonic() > delivery.deadline:
+                await self.report_slow(store)
         busy = self.lanes.busy()
         # Each event may be of another store, and none must wait for a lane.
         limit = min(self.limit or self.concurrency, self.concurrency - len(busy)) if self.pattern else self.limit
@@ -974,14 +992,30 @@ class _Consumer:
         self.revision, self.idle = batch.get("revision", self.revision), not batch.get("events")
         by_store: dict[str, list[_Delivery]] = {}
         sender, fetched = {key: batch[key] for key in ("id", "incarnation") if key in batch}, time.monotonic()
-        # Events that keep failing come last, lest they starve the others.
-        for fields in sorted(batch.get("events") or (), key=lambda e: e["attempt"] * ("ack_wait_ms" in {**batch, **e})):
+        last, deferred = self.last_attempt, list[_Delivery]()
+        if last and (last.store not in self.lanes.busy() or fetched > last.deadline):
+            self.last_attempt = None
+
+        def turn(e: Json) -> int:
+            """Events that keep failing come last, lest they starve the others."""
+            return int(e["attempt"]) if "ack_wait_ms" in {**batch, **e} and e.get("store", self.stores) not in self.slow else 0
+
+        for fields in sorted(batch.get("events") or (), key=turn):
             event: Json = {"store": self.stores, "incarnation": batch.get("incarnation"), **fields}
-            receipt, wait_ms = event.pop("receipt", ""), event.pop("ack_wait_ms", batch.get("ack_wait_ms"))
-            stale = fetched + wait_ms / 2000 if wait_ms and by_store else math.inf
-            once = not wait_ms and (self.any_node or "revision" in batch)  # 0.4.0 sends neither field
-            by_store.setdefault(event["store"], []).append(
-                _Delivery(event, event["store"], event["position"], event["attempt"], receipt, sender, stale, bool(wait_ms), once))
+            receipt, wait = event.pop("receipt", ""), event.pop("ack_wait_ms", batch.get("ack_wait_ms", 0)) / 1000
+            stale = fetched + wait / 2 if wait and by_store else math.inf
+            once = not wait and (self.any_node or "revision" in batch)  # 0.4.0 sends neither field
+            delivery = _Delivery(event, event["store"], event["position"], event["attempt"], receipt, sender, stale, wait,
+                                 fetched + (wait or math.inf), once)
+            # If an event crashes the process at each attempt, the others of its fetches must not be parked with it.
+            if self.pattern and delivery.position and 1 < delivery.attempt == ((self.create or {}).get("max_attempts") or 10):
+                if self.last_attempt:
+                    deferred.append(delivery)
+                    continue
+                self.last_attempt = delivery
+            by_store.setdefault(delivery.store, []).append(delivery)
+        if deferred:
+            await self.nodes.io.finish(self.settle(deferred, {"unseen": True}))
         problems = {stuck["store"]: stuck["error"] for stuck in batch.get("stuck_stores") or ()}
         if batch.get("unregistered"):
             problems[""] = batch["unregistered"]
@@ -994,8 +1028,8 @@ class _Consumer:
         try:
             taken = True
             while taken and deliveries and (deliveries[0].once or not self.stop.is_set() and time.monotonic() < deliveries[0].stale):
-                # An event that has failed before may hang the handler, and would use up the attempts of those that wait.
-                if deliveries[0].attempt > 1 and deliveries[1:] and deliveries[1].awaited:
+                # A handler that is slow, or has failed at this event before, could use up the attempts of those that wait.
+                if (deliveries[0].attempt > 1 or deliveries[0].store in self.slow) and deliveries[1:] and deliveries[1].awaited:
                     waiting, deliveries = deliveries[1:], deliveries[:1]
                     await self.nodes.io.finish(self.settle(waiting, {"unseen": True}))
                 try:
@@ -1012,6 +1046,7 @@ class _Consumer:
                 taken = taken or not done.awaited  # with ack: none, the rest would not come again
                 if error:
                     await self.report(error, done.event)
+                await self.report_slow(done.store)
         except BaseException:
             self.stop.set()
             raise
@@ -1030,7 +1065,8 @@ class _Consumer:
                 try:
                     if self.erasures and delivery.position and delivery.event["type"] in ("$erased", "$dropped"):
                         raise park("it poses as an erasure")
-                    result = await self.outcome(self.handler(delivery.event))
+                    with self.timing(delivery):
+                        result = await self.outcome(self.handler(delivery.event))
                 except Exception as error:
                     if not (result := _verdict_in(error)):
                         raise
@@ -1050,6 +1086,24 @@ class _Consumer:
         if not delivery.position:  # the notice of an erasure can only be delayed
             return {"delay_ms": min(result._nack["later_ms"], _LONGEST_NACK_MS)}, None
         return result._nack, None
+
+    @contextlib.contextmanager
+    def timing(self, delivery: _Delivery) -> Iterator[None]:
+        """Notes whether the handler is slow."""
+        store, began = delivery.store, time.monotonic()
+        self.running[store] = delivery
+        try:
+            yield
+        finally:
+            now, careful = time.monotonic(), self.slow.pop(store, 0) - 1
+            if careful := _CAREFUL if 0 < delivery.awaited / 2 < now - began else max(careful, 0):
+                self.slow[store] = careful
+            if now <= delivery.deadline:
+                self.running.pop(store, None)
+
+    async def report_slow(self, store: str) -> None:
+        if delivery := self.running.pop(store, None):
+            await self.report(_failure(409, "slow_handler", _SLOW_HANDLER), delivery.event)
 
     async def outcome(self, returned: object) -> object:
         """Waits for the work that a handler has returned."""
@@ -2160,7 +2214,11 @@ def _plain(item: Any) -> object:
     if isinstance(item, (datetime.date, datetime.time)):
         return item.isoformat()
     if dataclasses.is_dataclass(item) and not isinstance(item, (type, RawJson)):
-        return {field.name: getattr(item, field.name) for field in dataclasses.fields(item)}
+        fields = {field.name: getattr(item, field.name) for field in dataclasses.fields(item)}
+        for name in getattr(item, "__dict__", {}).keys() - fields.keys():
+            if not name.startswith("_") and not hasattr(type(item), name):
+                _warn(f"the attribute {name} of a {type(item).__name__} is not stored, since it is no field of the dataclass")
+        return fields
     if isinstance(item, Mapping):
         return dict(item)
     if isinstance(item, MappingView):

@@ -1,6 +1,7 @@
 package delivery
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -423,6 +424,24 @@ func TestNoEventPassesOneThatIsHeld(t *testing.T) {
 	storetest.Want(t, "the second", w.fetch(9), "2/1 ")
 	w.nack(api.SubscriptionNackRequest{Positions: []uint64{2}, Park: true, Hold: true})
 	storetest.Want(t, "after one that is parked", w.fetch(9), "3/1 ")
+}
+
+func TestAFetchDoesNotScanWithAnotherQueryThanItsOwn(t *testing.T) {
+	w := newWorld(t, api.SubscriptionConfig{})
+	all := api.SubscriptionUpdateRequest{Query: &api.Query{All: true}}
+	answered := false
+	w.d.fetch(&fetch{limit: 1, filter: all, until: w.now.Add(time.Minute),
+		done: func([]api.DeliveredEvent, uint64, *api.Error) { answered = true }})
+	w.turn()
+	changes := `{"query":{"items":[{"types":["Other"]}]}}`
+	w.apply(fsm.ChangeBody(&fsm.SubscriptionUpdate{Name: "sub", Changes: []byte(changes)}))
+	if err := cmp.Or(w.d.followConfig(), w.d.renew(w.now)); err != nil {
+		t.Fatal(err)
+	}
+	w.append("a")
+	w.turn()
+	storetest.Want(t, "it is answered", answered, true)
+	storetest.Want(t, "scanned", w.d.scanned, 0)
 }
 
 func TestAckNoneCountsUntilCommitted(t *testing.T) {

@@ -24,6 +24,7 @@ type fetch struct {
 	until     time.Time
 	done      func(events []api.DeliveredEvent, lag uint64, err *api.Error)
 	window    Window
+	filter    api.SubscriptionUpdateRequest // only a query, if the fetch has brought one
 
 	came   timing.Moment
 	waited bool // see noteWaiting

@@ -214,7 +214,7 @@ func (d *delivery) followConfig() error {
 }
 
 // renew restarts the delivery from the committed state, if it is outdated and all outcomes that consumers
-// have reported are written. Fetches keep waiting.
+// have reported are written. Fetches keep waiting, unless they have brought another query.
 func (d *delivery) renew(now time.Time) error {
 	if !d.outdated || d.underway != nil || d.pending.size()+len(d.pending.waits) > 0 {
 		return nil
@@ -226,7 +226,14 @@ func (d *delivery) renew(now time.Time) error {
 	d.loseSight(slices.Collect(maps.Keys(d.items))...)
 	old := *d
 	*d = *newDelivery(s, d.events)
-	d.fetches, d.deferred = old.fetches, old.deferred
+	d.deferred = old.deferred
+	for _, f := range old.fetches {
+		if f.filter.Changes(d.cfg) { // it would move the cursor past events that its consumer wants
+			d.deferAnswer(func(err *api.Error) { f.done(nil, d.lag(), err) })
+		} else {
+			d.fetch(f)
+		}
+	}
 	d.notices, d.leases = old.notices, old.leases
 	d.elected, d.reach = old.elected, old.reach
 	for _, it := range old.items {

@@ -201,6 +201,9 @@ func (s *Service) fetch(name string, r Fetch, until time.Time, window Window, do
 		limit: r.Limit, maxBytes: r.MaxBytes, erasures: r.Erasures, tentative: r.Tentative,
 		until: until, window: window, came: timing.Now(),
 	}
+	if r.Config != nil && (r.Update || r.SetQuery) {
+		f.filter.Query = r.Config.AsUpdate().Query
+	}
 	f.done = func(events []api.DeliveredEvent, lag uint64, err *api.Error) {
 		forget()
 		if !f.waited && len(events) > 0 {
@@ -242,6 +245,9 @@ func (s *Service) fetchResponse(
 ) *api.SubscriptionFetchResponse {
 	if events == nil {
 		events = []api.DeliveredEvent{}
+	}
+	for i := range events {
+		events[i].Recoveries = id >> storedIDBits
 	}
 	return &api.SubscriptionFetchResponse{
 		Reply: api.Reply{Type: api.TypeSubscriptionFetch}, Store: s.replica.Name(), Subscription: name, ID: id,

@@ -287,6 +287,29 @@ func clientFaults(t *testing.T, d *driver) {
 		mustEqual(t, "requests", m.each(func(r mockRequest) any { return strings.Split(r.verb, ".")[2] }),
 			"fetch,ack,nack,ack")
 	})
+	t.Run("after a slow handler, the oldest event comes first and alone", func(t *testing.T) {
+		slow := mockReply(200, `{"type":"t","ack_wait_ms":1,"events":[{"position":1,"attempt":1,"type":"Waits"}]}`)
+		next := mockReply(200, `{"type":"t","ack_wait_ms":3600000,"events":[{"position":2,"attempt":2,"type":"A"},`+
+			`{"position":3,"attempt":1,"type":"A"}]}`)
+		last := mockReply(200, `{"type":"t","ack_wait_ms":3600000,"events":[{"position":3,"attempt":1,"type":"Last"},`+
+			`{"position":4,"attempt":1,"type":"A"}]}`)
+		m := startMockNodes(t, slow, ok, next, ok, ok, last, ok)
+		call := connect(t, m.urls, nil).start("consume", obj{"store": "s", "subscription": "w", "hold": true})
+		call.reaches(t, 1)
+		<-time.After(3 * time.Millisecond) // the handler's duration
+		mustEqual(t, "events", call.release(t).succeeds(t).positions(), []uint64{1, 2, 3})
+		mustEqual(t, "requests", m.each(func(r mockRequest) any { return strings.Split(r.verb, ".")[2] }),
+			"fetch,ack,fetch,nack,ack,fetch,nack,ack")
+	})
+	t.Run("last attempts are not made together", func(t *testing.T) {
+		event := `{"store":"t-%d","position":%[1]d,"attempt":10,"type":"Last","ack_wait_ms":3600000,"receipt":"r%[1]d"}`
+		batch := mockReply(200, `{"type":"t","events":[`+fmt.Sprintf(event, 1)+","+fmt.Sprintf(event, 2)+"]}")
+		m := startMockNodes(t, batch, ok)
+		call := connect(t, m.urls, nil).start("consume", obj{"store": "t-*", "subscription": "w"}).succeeds(t)
+		mustEqual(t, "events", call.positions(), []uint64{1})
+		mustEqual(t, "the next request", fmt.Sprint(exactJSON(t, []byte(m.requests()[1].body))),
+			"map[receipts:[r2] unseen:true]")
+	})
 	t.Run("the notice of an erased store waits as long as its subscription", func(t *testing.T) {
 		m := startMockNodes(t, mockReply(200, `{"type":"t","config":{"ack_wait_ms":7}}`), mockRefusal(403, "forbidden"))
 		connect(t, m.urls, nil).start("consume", obj{"store": "s", "subscription": "w", "erasures": true}).

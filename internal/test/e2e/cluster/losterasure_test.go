@@ -187,6 +187,9 @@ func TestAnAckFromBeforeARecovery(t *testing.T) {
 		sub := at(left)
 		fresh, err := sub.Fetch(ctx, 2, 0)
 		s.Must(nil, err)
+		if before, after := old.Events[0].Recoveries, fresh.Events[0].Recoveries; before != 0 || after == 0 {
+			t.Errorf("the events count %d recoveries, and then %d", before, after)
+		}
 		if res, err := sub.AckFetched(ctx, old, 2); err != nil || res.Done != 0 || len(old.Events) != 2 {
 			t.Errorf("the ack of the lost event: %+v, %v", res, err)
 		}

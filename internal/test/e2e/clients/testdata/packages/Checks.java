@@ -18,6 +18,8 @@ public class Checks {
     equal(Quorate.Json.write(Map.of(new BigDecimal("1.00"), 1, new BigDecimal("1.0"), 2)), "{\"1.0\":2,\"1.00\":1}");
     equal(Quorate.Json.write(Map.of(Locale.UK, Map.of(10, 1, 9, 2), Locale.FRANCE, 0)), "{\"en_GB\":{\"9\":2,\"10\":1},\"fr_FR\":0}");
     fails(() -> Quorate.Json.write(new LinkedHashMap<>(Map.of(new Object(), 1))), "not a JSON key");
+    equal(Quorate.Json.write(new HashSet<>(List.of(DayOfWeek.values()))),
+        Quorate.Json.write(Arrays.stream(DayOfWeek.values()).map(Enum::name).sorted().toList()));
     fails(() -> new Quorate.ConsumeOptions().create(Map.of("backoff", 1)), "no setting backoff");
     try (var node = LocalNode.start()) {
       var q = node.client();
@@ -80,6 +82,14 @@ public class Checks {
       equal(Thread.interrupted(), true);
       equal(warnings, List.of("none, event 1 of " + store));
       logger.setFilter(null);
+      // A handler that hangs is reported while it runs.
+      var reported = new java.util.concurrent.CountDownLatch(1);
+      var impatient = new Quorate.ConsumeOptions().create(Map.of("ack_wait_ms", 1)).onError((error, m) -> {
+        if (!error.getMessage().contains("slow_handler")) return;
+        reported.countDown();
+        throw (RuntimeException) error;
+      });
+      fails(() -> q.consume(store + "*", "hangs", impatient, m -> { reported.await(); return m.ack(); }), "slow_handler");
       // A client keeps its token, and calls a token function in the caller's thread.
       var shared = new Quorate.Options();
       var without = new Quorate(List.of(node.url()), shared);

@@ -1,8 +1,9 @@
 // Checks what is particular to the client for JavaScript.
 import { deepEqual, equal, ok, rejects, throws } from "node:assert/strict";
 import { webcrypto } from "node:crypto";
-import { getEventListeners } from "node:events";
+import { getEventListeners, once } from "node:events";
 import { existsSync } from "node:fs";
+import { createServer } from "node:http";
 import { createRequire } from "node:module";
 
 // A worker has no random values while it loads a module.
@@ -52,6 +53,21 @@ for (const lazy of [function* () {}, () => [(function* () {})()], () => ({ [Symb
 const settled = new AbortController();
 await q.consume(store, "settled", () => (settled.abort(), Promise.allSettled([Promise.reject(1)])), { create: {}, signal: settled.signal });
 ok(/allSettled/.test(warnings.pop()));
+// A handler that hangs is reported while it runs.
+const hung = new AbortController(), hanging = await node.createStore();
+await q.append(hanging, "s", events);
+await q.consume(`${hanging}*`, "hangs", () => once(hung.signal, "abort"),
+  { create: { ack_wait_ms: 1 }, signal: hung.signal, onError: (error) => error.name === "slow_handler" && hung.abort() });
+// If the event loop was blocked beyond the time of a try, the try gets more.
+const blocking = createServer((_, response) => {
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2200);
+  response.end('{"type":"t"}');
+}).listen(0, "127.0.0.1");
+await once(blocking, "listening");
+await new Quorate(`http://127.0.0.1:${blocking.address().port}`, { tryTimeoutMs: 2000, timeoutMs: 2000 }).request("s.read.info");
+blocking.close().closeAllConnections();
+const tagless = { initial: Object, evolve: (_, e) => e, decide: () => [{ type: "A", tags: [] }] };
+equal((await q.update(store, "tagless", tagless)).state.tags, undefined);
 // Idle followers end at return, and share one listener of their signal.
 const shared = new AbortController().signal, idle = Array.from({ length: 11 }, () => q.follow(store, { stream: "none", signal: shared }));
 const pending = idle.map((follower) => follower.next());

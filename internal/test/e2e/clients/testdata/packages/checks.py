@@ -42,6 +42,13 @@ def values(q, store):
         [e] = exactly.read(store, "audit")
     check.assertEqual((e["type"], e["id"][-1], e["time"][:10], e["data"]), ("audit", "2", "2020-01-02", exact))
     check.assertRaisesRegex(QuorateError, "list of dicts", q.append, store, "s", ONE, conditions={"stream": "s"})
+    line = Line(1)
+    line.note = "no field"
+    with check.assertLogs("quorate"):
+        dumps(line)
+    check.assertRaisesRegex(TypeError, "quorate.Stop", q.follow, store, stop=threading.Event())
+    tagless = q.update(store, "tagless", initial=dict, evolve=lambda _, e: e, decide=lambda _: [{"type": "A", "tags": []}])
+    check.assertNotIn("tags", tagless.state)
     check.assertWarns(UserWarning, q.read, store, None)
     check.assertRaises(ValueError, later, float("nan"))
     check.assertRaisesRegex(TypeError, "no option", q.consume, store, "w", print, create={"backoff": 1})
@@ -162,6 +169,16 @@ def a_follower_that_timed_out_has_not_ended(q, store):
             await events.aclose()
 
     asyncio.run(main())
+
+
+def a_hung_handler_is_reported(q, store):
+    def on_error(error, _):
+        if error.name == "slow_handler":
+            stop.set()
+
+    q.append(store, "s", ONE)
+    stop = Stop()
+    q.consume(store + "*", "hangs", lambda _: stop.wait(), create={"ack_wait_ms": 1}, stop=stop, on_error=on_error)
 
 
 def a_verdict_from_a_task_group(q, store):
@@ -383,6 +400,6 @@ with start_quorate() as node:
                  a_token_of_this_thread, settings_of_another_process, warnings_of_a_node, warnings_of_removed_events,
                  generic_subclasses, two_consumers_stop_together, a_follower_that_timed_out_has_not_ended,
                  a_verdict_from_a_task_group, a_name_with_a_dead_address, a_broken_connection_discards_the_idle_ones,
-                 a_large_reply_over_tls_and_then_the_end):
+                 a_large_reply_over_tls_and_then_the_end, a_hung_handler_is_reported):
         each(node.client, node.create_store())
 print("ok")

@@ -24,6 +24,7 @@ export async function use(q: Quorate<Events>, untyped: Quorate) {
   await q.update("s", "x", { initial: () => 0, evolve: (n) => n, decide: () => [{ type: "Placed", data: {} }] });
   const handle = (e: Delivery<Events>) => later(e.attempt);
   await q.consume("s", "w", handle);
+  await q.consume("s", "w", (e) => e.type !== "$erased" && e.type !== "$dropped" && handle(e), { erasures: true });
   // @ts-expect-error
   await q.consume("s", "w", handle, { erasures: true });
   // @ts-expect-error
