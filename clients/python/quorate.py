@@ -956,9 +956,9 @@ class _Consumer:
 
     async def fetch(self) -> Json:
         await self.check_settings()
-        for store, delivery in self.running.copy().items():
+        for delivery in self.running.copy().values():
             if time.monotonic() > delivery.deadline:
-                await self.report_slow(store)
+                await self.report_slow(delivery)
         busy = self.lanes.busy()
         # Each event may be of another store, and none must wait for a lane.
         limit = min(self.limit or self.concurrency, self.concurrency - len(busy)) if self.pattern else self.limit
@@ -1046,7 +1046,7 @@ class _Consumer:
                 taken = taken or not done.awaited  # with ack: none, the rest would not come again
                 if error:
                     await self.report(error, done.event)
-                await self.report_slow(done.store)
+                await self.report_slow(done)
         except BaseException:
             self.stop.set()
             raise
@@ -1095,14 +1095,16 @@ class _Consumer:
         try:
             yield
         finally:
-            now, careful = time.monotonic(), self.slow.pop(store, 0) - 1
-            if careful := _CAREFUL if 0 < delivery.awaited / 2 < now - began else max(careful, 0):
-                self.slow[store] = careful
+            now, left = time.monotonic(), self.slow.pop(store, 0) - 1
+            if 0 < delivery.awaited / 2 < now - began:
+                left = _CAREFUL
+            if left > 0:
+                self.slow[store] = left
             if now <= delivery.deadline:
                 self.running.pop(store, None)
 
-    async def report_slow(self, store: str) -> None:
-        if delivery := self.running.pop(store, None):
+    async def report_slow(self, delivery: _Delivery) -> None:
+        if self.running.get(delivery.store) is delivery and self.running.pop(delivery.store, None) is not None:
             await self.report(_failure(409, "slow_handler", _SLOW_HANDLER), delivery.event)
 
     async def outcome(self, returned: object) -> object:

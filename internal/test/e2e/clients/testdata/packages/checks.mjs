@@ -3,7 +3,6 @@ import { deepEqual, equal, ok, rejects, throws } from "node:assert/strict";
 import { webcrypto } from "node:crypto";
 import { getEventListeners, once } from "node:events";
 import { existsSync } from "node:fs";
-import { createServer } from "node:http";
 import { createRequire } from "node:module";
 
 // A worker has no random values while it loads a module.
@@ -59,13 +58,14 @@ await q.append(hanging, "s", events);
 await q.consume(`${hanging}*`, "hangs", () => once(hung.signal, "abort"),
   { create: { ack_wait_ms: 1 }, signal: hung.signal, onError: (error) => error.name === "slow_handler" && hung.abort() });
 // If the event loop was blocked beyond the time of a try, the try gets more.
-const blocking = createServer((_, response) => {
-  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2200);
-  response.end('{"type":"t"}');
-}).listen(0, "127.0.0.1");
-await once(blocking, "listening");
-await new Quorate(`http://127.0.0.1:${blocking.address().port}`, { tryTimeoutMs: 2000, timeoutMs: 2000 }).request("s.read.info");
-blocking.close().closeAllConnections();
+const realFetch = fetch;
+globalThis.fetch = async () => {
+  const reply = await new Response('{"type":"t"}');
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 150);
+  return new Promise((resolve) => setTimeout(resolve, 5, reply));
+};
+await new Quorate(node.url, { tryTimeoutMs: 1, timeoutMs: 1 }).request("s.read.info");
+globalThis.fetch = realFetch;
 const tagless = { initial: Object, evolve: (_, e) => e, decide: () => [{ type: "A", tags: [] }] };
 equal((await q.update(store, "tagless", tagless)).state.tags, undefined);
 // Idle followers end at return, and share one listener of their signal.
