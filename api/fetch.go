@@ -128,7 +128,7 @@ type NackRequest struct {
 	Running bool `json:"running,omitempty"`
 	// LaterMS postpones the events by up to 90 days, in milliseconds: one delay for all, or one for each.
 	LaterMS Delays `json:"later_ms,omitempty"`
-	// Hold counts the events as in flight during their delay. With a MaxInFlight of 1, no other event passes them.
+	// Hold counts the events as in flight during their delay. With a max_in_flight of 1, no other event passes them.
 	Hold bool `json:"hold,omitempty"`
 }
 

@@ -191,7 +191,7 @@ type SubscriptionNackRequest struct {
 	// Erasure is the number of a delivered erasure, instead of Positions. It cannot be parked, and LaterMS only delays
 	// it.
 	Erasure uint64 `json:"erasure,omitempty"`
-	// Hold counts the events as in flight during their delay. With a MaxInFlight of 1, no other event passes them.
+	// Hold counts the events as in flight during their delay. With a max_in_flight of 1, no other event passes them.
 	Hold bool `json:"hold,omitempty"`
 }
 

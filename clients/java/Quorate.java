@@ -354,7 +354,7 @@ public final class Quorate {
             throw failure(409, "position_unknown", "the new token has other streams; read again from the start", null);
           }
           checkHistory(history, page);
-          if (streams != null && hasGap(fields, page)) {
+          if ((streams != null || number(fields, "from") > 0) && hasGap(fields, page)) {
             log(Json.write(stream) + ": events at which the read of a stream was to continue have been removed");
           }
           streams = page.getOrDefault("selection", "");
@@ -482,8 +482,7 @@ public final class Quorate {
     final Decision<S> decision;
     S state;
     long version, position, incarnation;
-    boolean partial; // the token has only some streams; a renewed one might be allowed the append
-    String extent; // of a query; if it changes, the earlier pages do too
+    Long erasures; // how many the store has had; if that changes, the earlier pages of a query do too
     Object accepted; // when the store accepted the last event
     Object next, history; // of the last page
 
@@ -502,7 +501,7 @@ public final class Quorate {
     void restart() {
       state = decision.initial().get();
       version = NO_STREAM;
-      history = extent = null;
+      history = erasures = null;
       position = incarnation = 0;
     }
 
@@ -651,10 +650,11 @@ public final class Quorate {
           if (error.name().equals("position_unknown")) return false;
           throw error;
         }
-        String found = page.get("erasures") + " " + page.get("selection");
-        if (extent != null && !extent.equals(found)) return false;
-        extent = found;
-        partial = page.containsKey("selection");
+        if (page.containsKey("selection")) {
+          throw failure(403, "forbidden", "decide needs a token whose claim streams is [\"*\"]; nothing was written", null);
+        }
+        if (erasures != null && erasures != number(page, "erasures")) return false;
+        erasures = number(page, "erasures");
         objects(page.get("events")).forEach(this::evolve);
         position = number(page, page.containsKey("scanned") ? "scanned" : "next");
         if (Boolean.TRUE.equals(page.get("end"))) return true;
@@ -662,7 +662,6 @@ public final class Quorate {
     }
 
     @Override Appended append(List<Map<String, Object>> events) {
-      if (partial) throw failure(403, "forbidden", "decide needs a token whose claim streams is [\"*\"]; nothing was written", null);
       for (var event : events) event.put("stream", name("stream", event.getOrDefault("stream", stream)));
       return write(route(reads.store(), "write.append", null), events,
           Map.of("conditions", List.of(Map.of("query", query, "after", position))), basis(), history);
@@ -802,7 +801,6 @@ public final class Quorate {
 
     private Map<String, Object> fetch() {
       checkSettings();
-      running.forEach((store, delivery) -> { if (now() > delivery.deadline()) reportSlow(delivery); });
       var busy = busy();
       // Each event may be of another store, and none must wait for a lane.
       int limit = pattern ? Math.min(settings.limit == 0 ? room : settings.limit, room - busy.size()) : settings.limit;
@@ -844,10 +842,10 @@ public final class Quorate {
       sender.keySet().retainAll(Set.of("id", "incarnation"));
       var events = new ArrayList<>(objects(batch.get("events")));
       idle = events.isEmpty();
-      // Events that keep failing come last, lest they starve the others.
+      // Events that keep failing come last, lest they starve the others. One failure may be that of a slow predecessor.
       var careful = Set.copyOf(slow.keySet());
-      events.sort(Comparator.comparingLong(e -> (e.containsKey("ack_wait_ms") || batch.containsKey("ack_wait_ms"))
-          && !careful.contains(e.getOrDefault("store", stores)) ? number(e, "attempt") : 0));
+      events.sort(Comparator.comparingLong(e -> e.containsKey("ack_wait_ms") || batch.containsKey("ack_wait_ms")
+          ? Math.max(number(e, "attempt"), careful.contains(e.getOrDefault("store", stores)) ? 2 : 1) : 0));
       if (lastAttempt != null && (!lanes.containsKey(lastAttempt.store()) || now() > lastAttempt.deadline())) lastAttempt = null;
       long most = settings.create == null || number(settings.create, "max_attempts") == 0 ? 10 : number(settings.create, "max_attempts");
       List<Delivery> deferred = new ArrayList<>();
@@ -876,6 +874,7 @@ public final class Quorate {
       byStore.forEach((store, deliveries) -> lanes.put(store, CompletableFuture.runAsync(() -> laneInPool(deliveries), pool)));
       while (!lanes.isEmpty() && !stopped()) {
         awaitQuietly(CompletableFuture.anyOf(lanes.values().toArray(CompletableFuture<?>[]::new)), POLL);
+        running.forEach((store, delivery) -> { if (now() > delivery.deadline()) reportSlow(delivery); });
         if (busy().size() < room) break;
       }
     }
@@ -1007,12 +1006,14 @@ public final class Quorate {
       try {
         if (config == null) config = config(delivery.store(), options.tryTimeout);
       } catch (QuorateException error) {
-        config = error.passing() ? Map.of("max_in_flight", 1L) : Map.of(); // its order may matter
+        config = Map.of("max_in_flight", 1L); // its order may matter
       }
-      if (number(config, "backoff_ms") > 0) return Map.of();
+      boolean holds = number(config, "max_in_flight") == 1;
+      // Consumers of 0.4.0 let others pass during a backoff.
+      if (number(config, "backoff_ms") > 0) return holds && settings.create != null ? Map.of("hold", true) : Map.of();
       long longest = number(config, "max_backoff_ms") == 0 ? 60_000 : number(config, "max_backoff_ms");
       long ms = Math.min(1000L << Math.min(delivery.attempt() - 1, 12), Math.min(longest, LONGEST_NACK));
-      return number(config, "max_in_flight") == 1 ? Map.of("delay_ms", ms, "hold", true) : Map.of("delay_ms", ms);
+      return holds ? Map.of("delay_ms", ms, "hold", true) : Map.of("delay_ms", ms);
     }
 
     /**

@@ -87,7 +87,7 @@ export class Quorate {
       }
       checkHistory(history, page);
       history = page.history;
-      if (!first && hasGap(fields, page)) console.warn(`quorate: ${JSON.stringify(route.subject)}: ${GAP}`);
+      if ((!first || fields.from > 0) && hasGap(fields, page)) console.warn(`quorate: ${JSON.stringify(route.subject)}: ${GAP}`);
       for (const event of page.events ?? []) yield { ...event, incarnation: page.incarnation };
       if (page.end) return;
       fields[selection.stream == null ? "after" : "from"] = page.next;
@@ -131,7 +131,6 @@ export class Quorate {
     const fold = new QueryFold(this.#nodes, routeOf(store, "read.query"), decision);
     fold.query = query;
     const { events, reply } = await fold.decide((events) => {
-      if (fold.partial) throw failure(403, "forbidden", 'decide needs a token whose claim streams is ["*"]; nothing was written');
       for (const event of events) if (!("stream" in event)) event.stream = stream;
       for (const event of events) nameOf("stream", event.stream);
       return this.#append(route, { events, conditions: [{ query, after: fold.position }] }, signal, fold.basis);
@@ -336,7 +335,7 @@ class Fold {
 
   async restart() {
     Object.assign(this, { state: await this.decision.initial(), version: NO_STREAM, position: 0 });
-    this.incarnation = this.extent = this.history = undefined;
+    this.incarnation = this.erasures = this.history = undefined;
   }
 
   get basis() {
@@ -442,9 +441,9 @@ class QueryFold extends Fold {
         if (error?.name === "position_unknown") return false;
         throw error;
       }
-      const extent = `${page.erasures} ${page.selection}`; // if it changes, the earlier pages do too
-      if ((this.extent ??= extent) !== extent) return false;
-      this.partial = Boolean(page.selection); // a renewed token might be allowed the append
+      if (page.selection) throw failure(403, "forbidden", 'decide needs a token whose claim streams is ["*"]; nothing was written');
+      const erasures = page.erasures ?? 0; // if it changes, the earlier pages do too
+      if ((this.erasures ??= erasures) !== erasures) return false;
       for (const event of page.events ?? []) await this.evolve(event);
       this.position = page.scanned ?? page.next;
       if (page.end) return true;
@@ -542,7 +541,6 @@ class Consumer {
 
   async #round() {
     await this.#checkSettings();
-    for (const delivery of this.#running) if (performance.now() > delivery.deadline) await this.#reportSlow(delivery);
     // Each event may be of another store, and none must wait for a lane.
     const limit = this.pattern ? Math.min(this.limit || Infinity, this.concurrency - this.#lanes.size) : this.limit;
     const request = { limit, wait_ms: this.#idle && !this.#lanes.size ? 10e3 : 0 };
@@ -554,8 +552,9 @@ class Consumer {
     const batch = await this.#fetch(request), fetched = performance.now();
     this.#idle = !batch.events?.length;
     this.#revision = batch.revision ?? this.#revision;
-    // Events that keep failing come last, lest they starve the others.
-    const turn = (event) => ((event.ack_wait_ms ?? batch.ack_wait_ms) && !this.#slow.has(event.store ?? this.stores) ? event.attempt : 0);
+    // Events that keep failing come last, lest they starve the others. One failure may be that of a slow predecessor.
+    const turn = ({ store = this.stores, ack_wait_ms: waitMs = batch.ack_wait_ms, attempt }) =>
+      (waitMs ? Math.max(attempt, this.#slow.has(store) ? 2 : 1) : 0);
     const byStore = new Map(), deferred = [], events = (batch.events ?? []).sort((a, b) => turn(a) - turn(b));
     if (!this.#lanes.has(this.#lastAttempt?.store) || fetched > this.#lastAttempt.deadline) this.#lastAttempt = undefined;
     for (const { receipt, ack_wait_ms: waitMs = batch.ack_wait_ms, ...fields } of events) {
@@ -584,8 +583,11 @@ class Consumer {
     }
     await this.#report(batch);
     const room = this.pattern ? this.concurrency : 1;
-    if (this.#lanes.size) await within(POLL, new Promise((resolve) => { this.#ended = resolve; }));
-    while (this.#lanes.size >= room) await new Promise((resolve) => { this.#ended = resolve; });
+    while (this.#lanes.size) {
+      await within(POLL, new Promise((resolve) => { this.#ended = resolve; }));
+      for (const delivery of this.#running) if (performance.now() > delivery.deadline) await this.#reportSlow(delivery);
+      if (this.#lanes.size < room) break;
+    }
   }
 
   /** A stop does not abandon a fetch that is answered at once, since its events must be given back. */
@@ -690,10 +692,10 @@ class Consumer {
   /** Returns the delay after a failed attempt, unless the subscription has a backoff of its own. */
   async #pause(store, attempt) {
     const config = this.create ?? await this.#config(store, { timeout: this.nodes.tryTimeoutMs })
-      .catch((error) => (passing(error) ? { max_in_flight: 1 } : undefined)); // its order may matter
-    if (config?.backoff_ms) return {};
-    const delay = Math.min(1e3 * 2 ** (attempt - 1), config?.max_backoff_ms || 60e3, LONGEST_NACK);
-    return { delay_ms: delay, hold: config?.max_in_flight === 1 || undefined };
+      .catch(() => ({ max_in_flight: 1 })); // its order may matter
+    const hold = config?.max_in_flight === 1 || undefined;
+    if (config?.backoff_ms) return this.create ? { hold } : {}; // consumers of 0.4.0 let others pass during a backoff
+    return { delay_ms: Math.min(1e3 * 2 ** (attempt - 1), config?.max_backoff_ms || 60e3, LONGEST_NACK), hold };
   }
 
   /** Reports whether the store has taken the verdict. If not, the events are delivered again. */
@@ -727,9 +729,11 @@ async function verdictOfAll(list) {
   const outcomes = await Promise.allSettled(list.map(async (item) => {
     const result = await item;
     if (result?.status === "rejected" && "reason" in result) {
+      if (nackOf(result.reason)) return result.reason;
       warn("the handler has returned a rejection from allSettled, and its event is acknowledged; throw it instead");
     }
-    return Array.isArray(result) ? verdictOfAll(result) : result;
+    const value = result?.status === "fulfilled" ? result.value : result;
+    return Array.isArray(value) ? verdictOfAll(value) : value;
   }));
   const failed = outcomes.find(({ status, reason }) => status === "rejected" && !nackOf(reason));
   if (failed) throw failed.reason;
@@ -1000,7 +1004,8 @@ class Exchange {
   post({ url, token, path }, body, more, redirect = "manual") {
     const headers = new Headers({ "Content-Type": "application/json", ...more });
     if (token) headers.set("Authorization", `Bearer ${token}`);
-    const request = { method: "POST", headers, body, redirect, window: null, signal: this.#controller.signal };
+    // Next.js would cache the reply. Some workers refuse the option cache.
+    const request = { method: "POST", headers, body, redirect, window: null, next: { revalidate: 0 }, signal: this.#controller.signal };
     return fetch(`${url}/v1/${path}`, request).then((response) => {
       this.#reader = response.body?.getReader();
       if (this.#controller.signal.aborted) this.close();

@@ -191,6 +191,7 @@ class Stop(threading.Event):
 
     def __init__(self) -> None:
         super().__init__()
+        self._cond = threading.Condition()  # reentrant, since a second signal may interrupt the handler that calls set
         self._callbacks: set[Callable[[], object]] = set()
         self._outer: Stop | None = None  # a subclass may have an is_set of its own
 
@@ -625,7 +626,7 @@ async def _read(nodes: _Nodes, route: _Route, fields: Json) -> AsyncGenerator[An
         if streams not in (None, page.get("selection", "")):
             raise _failure(409, "position_unknown", "the new token has other streams; read again from the start")
         _check_history(history, page)
-        if streams is not None and _has_gap(fields, page):
+        if (streams is not None or fields.get("from")) and _has_gap(fields, page):
             _log.warning("%r: events at which the read of a stream was to continue have been removed", route.subject)
         streams, history = page.get("selection", ""), page.get("history")
         for event in page.get("events") or ():
@@ -668,7 +669,8 @@ class _Fold(abc.ABC, Generic[_S]):
         self.nodes, self.store, self.attempts = nodes, store, _positive("attempts", attempts)
         self.required = _incarnation(required)  # 0 for any
         self._initial, self._evolve, self._decide = initial, evolve, decide
-        self.version, self.position, self.incarnation, self.extent = NO_STREAM, 0, 0, ""
+        self.version, self.position, self.incarnation = NO_STREAM, 0, 0
+        self.erasures: object = None  # how many the store has had
         self.accepted: object = None  # when the store accepted the last event
         self.next: object = None  # of the last page, like history
         self.history: object = None
@@ -679,7 +681,7 @@ class _Fold(abc.ABC, Generic[_S]):
 
     async def restart(self) -> None:
         self.state = await self.nodes.io.result(self._initial())
-        self.version, self.position, self.incarnation, self.extent, self.history = NO_STREAM, 0, 0, "", None
+        self.version, self.position, self.incarnation, self.erasures, self.history = NO_STREAM, 0, 0, None, None
 
     def basis(self) -> dict[str, str]:
         return _basis(self.required or self.incarnation, self.history)
@@ -792,16 +794,12 @@ class _StreamFold(_Fold[_S]):
 
 
 class _QueryFold(_Fold[_S]):
-    partial = False  # the token has only some streams; a renewed one might be allowed the append
-
     async def update(self, query: Query, stream: str | None) -> Decided[_S]:
         if not query:
             raise TypeError("decide needs a query, which selects the events that the decision depends on")
         self.route, self.query = _route(self.store, "read.query"), loads(dumps(query))  # the caller may change its dict
 
         async def append(events: list[Json]) -> Appended:
-            if self.partial:
-                raise _failure(403, "forbidden", 'decide needs a token whose claim streams is ["*"]; nothing was written')
             for event in events:
                 event["stream"] = _name("stream", event.get("stream", stream))
             conditions = [{"query": self.query, "after": self.position}]
@@ -820,10 +818,11 @@ class _QueryFold(_Fold[_S]):
                 if error.name == "position_unknown":
                     return False
                 raise
-            extent = f"{page.get('erasures')} {page.get('selection')}"  # if it changes, the earlier pages do too
-            if self.extent not in ("", extent):
+            if "selection" in page:
+                raise _failure(403, "forbidden", 'decide needs a token whose claim streams is ["*"]; nothing was written')
+            if self.erasures not in (None, page.get("erasures", 0)):  # the earlier pages have changed
                 return False
-            self.extent, self.partial = extent, "selection" in page
+            self.erasures = page.get("erasures", 0)
             for event in page.get("events") or ():
                 await self.evolve(event)
             self.position = page.get("scanned", page["next"])
@@ -956,9 +955,6 @@ class _Consumer:
 
     async def fetch(self) -> Json:
         await self.check_settings()
-        for delivery in self.running.copy().values():
-            if time.monotonic() > delivery.deadline:
-                await self.report_slow(delivery)
         busy = self.lanes.busy()
         # Each event may be of another store, and none must wait for a lane.
         limit = min(self.limit or self.concurrency, self.concurrency - len(busy)) if self.pattern else self.limit
@@ -997,8 +993,9 @@ class _Consumer:
             self.last_attempt = None
 
         def turn(e: Json) -> int:
-            """Events that keep failing come last, lest they starve the others."""
-            return int(e["attempt"]) if "ack_wait_ms" in {**batch, **e} and e.get("store", self.stores) not in self.slow else 0
+            """Events that keep failing come last, lest they starve the others. One failure may be that of a slow predecessor."""
+            least = 2 if e.get("store", self.stores) in self.slow else 1
+            return max(int(e["attempt"]), least) if "ack_wait_ms" in {**batch, **e} else 0
 
         for fields in sorted(batch.get("events") or (), key=turn):
             event: Json = {"store": self.stores, "incarnation": batch.get("incarnation"), **fields}
@@ -1023,6 +1020,13 @@ class _Consumer:
         for store in sorted(self.problems - before):
             await self.report(_error_of_store(store, problems[store]))
         await self.lanes.start({store: functools.partial(self.lane, each) for store, each in by_store.items()})
+        while self.lanes.busy():
+            await self.lanes.wait()
+            for delivery in self.running.copy().values():
+                if time.monotonic() > delivery.deadline:
+                    await self.report_slow(delivery)
+            if len(self.lanes.busy()) < self.concurrency:
+                break
 
     async def lane(self, deliveries: list[_Delivery]) -> None:
         try:
@@ -1065,8 +1069,7 @@ class _Consumer:
                 try:
                     if self.erasures and delivery.position and delivery.event["type"] in ("$erased", "$dropped"):
                         raise park("it poses as an erasure")
-                    with self.timing(delivery):
-                        result = await self.outcome(self.handler(delivery.event))
+                    result = await self.timed(delivery)
                 except Exception as error:
                     if not (result := _verdict_in(error)):
                         raise
@@ -1087,13 +1090,12 @@ class _Consumer:
             return {"delay_ms": min(result._nack["later_ms"], _LONGEST_NACK_MS)}, None
         return result._nack, None
 
-    @contextlib.contextmanager
-    def timing(self, delivery: _Delivery) -> Iterator[None]:
-        """Notes whether the handler is slow."""
+    async def timed(self, delivery: _Delivery) -> object:
+        """Calls the handler, and notes whether it is slow."""
         store, began = delivery.store, time.monotonic()
         self.running[store] = delivery
         try:
-            yield
+            return await self.outcome(self.handler(delivery.event))
         finally:
             now, left = time.monotonic(), self.slow.pop(store, 0) - 1
             if 0 < delivery.awaited / 2 < now - began:
@@ -1110,7 +1112,8 @@ class _Consumer:
     async def outcome(self, returned: object) -> object:
         """Waits for the work that a handler has returned."""
         result = await self.nodes.io.result(returned)
-        if inspect.isgenerator(result) or isinstance(result, (AsyncGenerator, map, filter, itertools.starmap)):
+        lazy = inspect.isgenerator(result) or isinstance(result, (AsyncGenerator, map, filter, itertools.starmap))
+        if lazy or type(result).__name__ == "_AsCompletedIterator":
             raise _Unhandled("the handler is a generator, or returns one or a map, which does nothing by itself; use a list")
         return await self.verdict_of_all(result) if isinstance(result, (list, tuple, set)) else result
 
@@ -1135,12 +1138,13 @@ class _Consumer:
         """Returns the delay after a failed attempt, unless the subscription has a backoff of its own."""
         try:
             config = await self.config(delivery.store, timeout=self.nodes.try_timeout) if self.create is None else self.create
-        except QuorateError as error:
-            config = {"max_in_flight": 1} if error.code in _PASSING else {}  # its order may matter
+        except QuorateError:
+            config = {"max_in_flight": 1}  # its order may matter
+        hold: Json = {"hold": True} if config.get("max_in_flight") == 1 else {}
         if config.get("backoff_ms"):
-            return {}
+            return hold if self.create else {}  # consumers of 0.4.0 let others pass during a backoff
         ms = min(1000 << min(delivery.attempt - 1, 12), config.get("max_backoff_ms") or 60_000, _LONGEST_NACK_MS)
-        return {"delay_ms": ms, "hold": True} if config.get("max_in_flight") == 1 else {"delay_ms": ms}
+        return {"delay_ms": ms, **hold}
 
     async def settle(self, deliveries: list[_Delivery], nack: Json | None) -> bool:
         """Reports whether the store has taken the verdict. If not, the events are delivered again."""
@@ -1506,7 +1510,9 @@ class _Nodes:
         if time.monotonic() + pause >= tries.deadline:
             return False
         if self.on_retry:
-            self.on_retry(error, self.urls[tries.node].text)
+            returned = self.on_retry(error, self.urls[tries.node].text)
+            if inspect.iscoroutine(returned) and isinstance(self.io, _AsyncIo):
+                await returned
         await self.io.sleep(pause, tries.stop)
         return not tries.stopped()
 
@@ -1590,7 +1596,10 @@ class _Lanes(Protocol):
         """Returns the stores whose lanes have not ended."""
 
     async def start(self, lanes: dict[str, _Lane]) -> None:
-        """Starts the lanes. Waits for _POLL or until one ends, and then until there is room for another."""
+        """Starts the lanes, or runs them if there is no other thread."""
+
+    async def wait(self) -> None:
+        """Waits until a lane ends, or for _POLL."""
 
     async def close(self) -> None:
         """Waits for all lanes."""
@@ -1775,6 +1784,9 @@ class _OneLane:
         for lane in lanes.values():
             await lane()
 
+    async def wait(self) -> None:
+        pass
+
     async def close(self) -> None:
         pass
 
@@ -1813,9 +1825,9 @@ class _ThreadLanes:
         for store, lane in lanes.items():
             self.running[store] = concurrent.futures.Future()
             self.waiting.put((lane, self.running[store]))
+
+    async def wait(self) -> None:
         concurrent.futures.wait(self.running.values(), _POLL, concurrent.futures.FIRST_COMPLETED)
-        while len(self.busy()) >= self.concurrency:
-            concurrent.futures.wait(self.running.values(), None, concurrent.futures.FIRST_COMPLETED)
 
     async def close(self) -> None:
         for _ in self.threads:
@@ -1826,8 +1838,8 @@ class _ThreadLanes:
 
 
 class _TaskLanes:
-    def __init__(self, concurrency: int, closing: set[_TaskLanes]) -> None:
-        self.concurrency, self.closing, self.loop = concurrency, closing, asyncio.get_running_loop()
+    def __init__(self, closing: set[_TaskLanes]) -> None:
+        self.closing, self.loop = closing, asyncio.get_running_loop()
         self.running: dict[str, asyncio.Task[None]] = {}
 
     def busy(self) -> list[str]:
@@ -1836,10 +1848,9 @@ class _TaskLanes:
     async def start(self, lanes: dict[str, _Lane]) -> None:
         for store, lane in lanes.items():
             self.running[store] = asyncio.create_task(lane())
-        if self.running:
-            await asyncio.wait(self.running.values(), timeout=_POLL, return_when=asyncio.FIRST_COMPLETED)
-        while len(self.busy()) >= self.concurrency:
-            await asyncio.wait(self.running.values(), return_when=asyncio.FIRST_COMPLETED)
+
+    async def wait(self) -> None:
+        await asyncio.wait(self.running.values(), timeout=_POLL, return_when=asyncio.FIRST_COMPLETED)
 
     async def close(self) -> None:
         """Also waits for consumers that stop with it, since gather returns with the first, and the program may then end."""
@@ -2081,7 +2092,7 @@ class _AsyncIo:
             raise
 
     def lanes(self, concurrency: int) -> _Lanes:
-        return _TaskLanes(concurrency, self.closing)
+        return _TaskLanes(self.closing)
 
     def close(self) -> None:
         for pool in list(self.pools.values()):
@@ -2176,7 +2187,7 @@ _BRACKET = re.compile(r'[^][{}"]*(?:"[^"\\]*(?:\\.[^"\\]*)*"?[^][{}"]*)*(.?)', r
 def dumps(value: Any) -> str:
     """As json.dumps, and also writes a RawJson, a Decimal, and the usual types of the standard library."""
     try:
-        return _with_distinct_keys(_ENCODER.encode(value))
+        return _checked(value, _ENCODER.encode(value))
     except TypeError:
         pass  # it may have a RawJson or a Decimal, for which a mark stands in
     mark, texts = os.urandom(16).hex(), []
@@ -2190,21 +2201,30 @@ def dumps(value: Any) -> str:
         return mark
 
     text = json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=convert)
-    text = _with_distinct_keys(text)
+    text = _checked(value, text)
     return "".join(part + item for part, item in zip(text.split(f'"{mark}"'), [*texts, ""]))
 
 
 _CONVERTED_KEY = re.compile(r'"(?:[-\d][-+.\de]*|true|false|null)":')
 
 
-def _with_distinct_keys(text: str) -> str:
-    """Refuses keys such as 7 and "7" in one dict, of which a reader would get only the last."""
+def _checked(value: object, text: str) -> str:
+    """Refuses a value of which its text has lost a part."""
     def check(pairs: list[tuple[str, object]]) -> None:
         if len(dict(pairs)) < len(pairs):
             raise ValueError('JSON cannot express a dict with two keys that are written alike, such as 7 and "7"')
 
     if _CONVERTED_KEY.search(text):
         json.loads(text, object_pairs_hook=check)
+    rest = [value] if "{}" in text else []
+    while rest:
+        item = rest.pop()
+        if isinstance(item, dict) and item and not dict.__len__(item):  # it keeps its items elsewhere
+            raise ValueError(f"a {type(item).__name__} would be written as {{}}; give a dict of its items")
+        if isinstance(item, (Mapping, list, tuple)):
+            rest.extend(item.values() if isinstance(item, Mapping) else item)
+        elif dataclasses.is_dataclass(item):
+            rest.extend(getattr(item, field.name) for field in dataclasses.fields(item))
     return text
 
 
@@ -2218,7 +2238,7 @@ def _plain(item: Any) -> object:
     if dataclasses.is_dataclass(item) and not isinstance(item, (type, RawJson)):
         fields = {field.name: getattr(item, field.name) for field in dataclasses.fields(item)}
         for name in getattr(item, "__dict__", {}).keys() - fields.keys():
-            if not name.startswith("_") and not hasattr(type(item), name):
+            if not name.startswith("_") and not hasattr(getattr(type(item), name, None), "__get__"):  # a cached property
                 _warn(f"the attribute {name} of a {type(item).__name__} is not stored, since it is no field of the dataclass")
         return fields
     if isinstance(item, Mapping):

@@ -364,7 +364,8 @@ func noteSubscriptions(e *env, store string, restarted, kept []string) {
 	}
 	if len(kept) > 0 {
 		fmt.Fprintf(e.stderr, "quorate: note: these subscriptions continue where the backup has them: %s; to have "+
-			"all events delivered again, run quorate subscription delete %s NAME\n", strings.Join(kept, ", "), store)
+			"all events delivered again, run quorate subscription delete %s NAME. Their consumers are not told, so "+
+			"rebuild any read model that has events from after the backup\n", strings.Join(kept, ", "), store)
 	}
 }
 

@@ -108,7 +108,7 @@ func printLoss(w io.Writer, d *recovery.Decision) {
 			"So are deletes and erasures: repeat them.")
 		fmt.Fprintln(w, "- Writes that were never acknowledged may appear.")
 		fmt.Fprintln(w, "- Other events get the positions of lost ones. Rebuild the read models that consumers "+
-			"keep of these stores: they may have lost events, and take new ones for duplicates.")
+			"keep of these stores, which may still have the lost events.")
 		fmt.Fprintln(w, "- The lost disks must never be started with their data again. "+
 			"Their nodes refuse to serve when they hear of this.")
 	}

@@ -250,7 +250,8 @@ func clientFaults(t *testing.T, d *driver) {
 		}), ","), []string{
 			"fetch.w map[limit:10 wait_ms:10000]", "fetch.w map[limit:10 wait_ms:10000]",
 			"read.subscription.w map[]", "nack.w map[attempts:[3] delay_ms:4000 id:9 incarnation:7 positions:[1]]",
-			"read.subscription.w map[]", "nack.w map[attempts:[9] delay_ms:60000 id:9 incarnation:7 positions:[2]]",
+			"read.subscription.w map[]",
+			"nack.w map[attempts:[9] delay_ms:60000 hold:true id:9 incarnation:7 positions:[2]]",
 			"read.subscription.w map[]", "nack.w map[attempts:[1] id:9 incarnation:7 positions:[3]]",
 			"ack.w map[id:9 incarnation:7 positions:[4]]",
 			"nack.w map[attempts:[2] id:9 incarnation:7 positions:[5] unseen:true]",
@@ -287,12 +288,12 @@ func clientFaults(t *testing.T, d *driver) {
 		mustEqual(t, "requests", m.each(func(r mockRequest) any { return strings.Split(r.verb, ".")[2] }),
 			"fetch,ack,nack,ack")
 	})
-	t.Run("after a slow handler, the oldest event comes first and alone", func(t *testing.T) {
+	t.Run("after a slow handler, events come alone, and last only after two failures", func(t *testing.T) {
 		slow := mockReply(200, `{"type":"t","ack_wait_ms":1,"events":[{"position":1,"attempt":1,"type":"Waits"}]}`)
 		next := mockReply(200, `{"type":"t","ack_wait_ms":3600000,"events":[{"position":2,"attempt":2,"type":"A"},`+
 			`{"position":3,"attempt":1,"type":"A"}]}`)
-		last := mockReply(200, `{"type":"t","ack_wait_ms":3600000,"events":[{"position":3,"attempt":1,"type":"Last"},`+
-			`{"position":4,"attempt":1,"type":"A"}]}`)
+		last := mockReply(200, `{"type":"t","ack_wait_ms":3600000,"events":[{"position":2,"attempt":3,"type":"A"},`+
+			`{"position":3,"attempt":1,"type":"Last"}]}`)
 		m := startMockNodes(t, slow, ok, next, ok, ok, last, ok)
 		call := connect(t, m.urls, nil).start("consume", obj{"store": "s", "subscription": "w", "hold": true})
 		call.reaches(t, 1)

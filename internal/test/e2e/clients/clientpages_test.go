@@ -17,11 +17,7 @@ func changesBetweenPages(t *testing.T, d *driver) {
 		connect(t, startMockNodes(t, script...).urls, nil).start("read", obj{"store": "s", "take": 9}).
 			fails(t, 409, "position_unknown")
 		m := startMockNodes(t, script...)
-		call := connect(t, m.urls, nil).start("decide", obj{"store": "s", "stream": "x", "most": 1})
-		mustEqual(t, "the state of a decision that begins again", call.decided(t).State, 1)
-		partial := startMockNodes(t, mockReply(200, fmt.Sprintf(page, 1, `"selection":"a","end":true`)))
-		connect(t, partial.urls, nil).start("decide", obj{"store": "s", "stream": "x", "most": 9}).
-			fails(t, 403, "forbidden")
+		connect(t, m.urls, nil).start("decide", obj{"store": "s", "stream": "x", "most": 0}).fails(t, 403, "forbidden")
 	})
 	t.Run("the store goes back between pages", func(t *testing.T) {
 		m := startMockNodes(t, mockReply(200, `{"type":"t","incarnation":1,"next":1,"history":"a"}`),

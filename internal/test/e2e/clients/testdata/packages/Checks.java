@@ -72,9 +72,9 @@ public class Checks {
       q.request(store + ".write.truncate.cut", Map.of("before", 2));
       equal(cut.next().version(), 2L);
       q.request(store + ".write.truncate.cut", Map.of("before", 4));
-      equal(cut.hasNext(), false);
+      equal(cut.hasNext() || q.read(store, Map.of("stream", "cut", "from", 1)).iterator().hasNext(), false);
       q.update(store, "cut", new Quorate.Decision<Integer>(() -> 0, (n, event) -> n + 1, n -> List.of()));
-      equal(warnings, List.of("been removed", "been removed", "first events"));
+      equal(warnings, List.of("been removed", "been removed", "been removed", "first events"));
       // An event that does not come again is reported if a stop cuts its handler off.
       warnings.clear();
       q.request(store + ".write.subscription.create.none", Map.of("ack", "none", "max_in_flight", 1));
@@ -89,7 +89,7 @@ public class Checks {
         reported.countDown();
         throw (RuntimeException) error;
       });
-      fails(() -> q.consume(store + "*", "hangs", impatient, m -> { reported.await(); return m.ack(); }), "slow_handler");
+      fails(() -> q.consume(store, "hangs", impatient, m -> { reported.await(); return m.ack(); }), "slow_handler");
       // A client keeps its token, and calls a token function in the caller's thread.
       var shared = new Quorate.Options();
       var without = new Quorate(List.of(node.url()), shared);

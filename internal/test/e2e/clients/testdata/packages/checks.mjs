@@ -52,14 +52,17 @@ for (const lazy of [function* () {}, () => [(function* () {})()], () => ({ [Symb
 const settled = new AbortController();
 await q.consume(store, "settled", () => (settled.abort(), Promise.allSettled([Promise.reject(1)])), { create: {}, signal: settled.signal });
 ok(/allSettled/.test(warnings.pop()));
+const postponed = new AbortController();
+await q.consume(store, "postponed", () => (postponed.abort(), Promise.allSettled([later(3600e3)])), { create: {}, signal: postponed.signal });
+equal((await q.request(`${store}.read.subscription.postponed`)).postponed, 1);
 // A handler that hangs is reported while it runs.
-const hung = new AbortController(), hanging = await node.createStore();
-await q.append(hanging, "s", events);
-await q.consume(`${hanging}*`, "hangs", () => once(hung.signal, "abort"),
+const hung = new AbortController();
+await q.consume(store, "hangs", () => once(hung.signal, "abort"),
   { create: { ack_wait_ms: 1 }, signal: hung.signal, onError: (error) => error.name === "slow_handler" && hung.abort() });
 // If the event loop was blocked beyond the time of a try, the try gets more.
 const realFetch = fetch;
-globalThis.fetch = async () => {
+globalThis.fetch = async (_, { next }) => {
+  equal(next.revalidate, 0);
   const reply = await new Response('{"type":"t"}');
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 150);
   return new Promise((resolve) => setTimeout(resolve, 5, reply));
@@ -89,6 +92,8 @@ equal((await cut.next()).value.version, 2);
 ok(/have been removed/.test(warnings.pop()));
 await q.request(`${store}.write.truncate.cut`, { before: 4 });
 ok((await cut.next()).done);
+ok(/have been removed/.test(warnings.pop()));
+ok((await q.read(store, { stream: "cut", from: 1 }).next()).done);
 ok(/have been removed/.test(warnings.pop()));
 await q.update(store, "cut", { initial: Object, evolve: Object, decide: () => [] });
 ok(/first events are removed/.test(warnings.pop()));

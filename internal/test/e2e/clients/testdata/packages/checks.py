@@ -42,8 +42,10 @@ def values(q, store):
         [e] = exactly.read(store, "audit")
     check.assertEqual((e["type"], e["id"][-1], e["time"][:10], e["data"]), ("audit", "2", "2020-01-02", exact))
     check.assertRaisesRegex(QuorateError, "list of dicts", q.append, store, "s", ONE, conditions={"stream": "s"})
+    view = type("View", (dict,), {"__len__": lambda _: 1})()
+    check.assertRaisesRegex(ValueError, "a View would be written as {}", dumps, {"form": [Line(view)]})
     line = Line(1)
-    line.note = "no field"
+    Line.note, line.note = None, "no field"
     with check.assertLogs("quorate"):
         dumps(line)
     check.assertRaisesRegex(TypeError, "quorate.Stop", q.follow, store, stop=threading.Event())
@@ -179,6 +181,41 @@ def a_hung_handler_is_reported(q, store):
     q.append(store, "s", ONE)
     stop = Stop()
     q.consume(store + "*", "hangs", lambda _: stop.wait(), create={"ack_wait_ms": 1}, stop=stop, on_error=on_error)
+
+    async def main():
+        async with AsyncQuorate(node.url) as client:
+            reported = asyncio.Event()
+            task = asyncio.ensure_future(client.consume(
+                store, "alone", lambda _: reported.wait(), create={"ack_wait_ms": 1}, on_error=lambda *_: reported.set()))
+            await reported.wait()
+            task.cancel()
+            await asyncio.wait([task])
+
+    asyncio.run(main())
+    with stop._cond:  # as when a signal interrupts set
+        stop.set()
+
+
+def errors_reach_their_functions(q, store):
+    @dataclasses.dataclass(frozen=True)
+    class Frozen(Exception):
+        pass
+
+    async def fail(*_):
+        raise Frozen
+
+    def on_error(error, _):
+        check.assertIsInstance(error, Frozen)
+        sys.exit()
+
+    async def main():
+        with socket.socket() as deaf, contextlib.suppress(Frozen):
+            deaf.bind(("127.0.0.1", 0))
+            await AsyncQuorate(f"http://127.0.0.1:{deaf.getsockname()[1]}", on_retry=fail).request("s.read.info")
+
+    asyncio.run(main())
+    q.append(store, "s", ONE)
+    check.assertRaises(SystemExit, q.consume, store, "w", lambda _: fail().send(None), create={}, on_error=on_error)
 
 
 def a_verdict_from_a_task_group(q, store):
@@ -372,11 +409,11 @@ def warnings_of_removed_events(q, store):
         q.request(store + ".write.truncate.s", {"before": 2})
         check.assertEqual(next(events)["version"], 2)
         q.request(store + ".write.truncate.s", {"before": 4})
-        check.assertEqual(list(events), [])
+        check.assertEqual([*events, *q.read(store, "s", from_=1)], [])
         q.update(store, "s", initial=int, evolve=lambda n, _: n + 1, decide=lambda _: [])
-    [of_gap, of_end, of_update] = logs.output
+    [of_gap, of_end, of_start, of_update] = logs.output
     check.assertIn("have been removed", of_gap)
-    check.assertEqual(of_end, of_gap)
+    check.assertEqual([of_end, of_start], [of_gap] * 2)
     check.assertIn("first events are removed", of_update)
 
 
@@ -400,6 +437,6 @@ with start_quorate() as node:
                  a_token_of_this_thread, settings_of_another_process, warnings_of_a_node, warnings_of_removed_events,
                  generic_subclasses, two_consumers_stop_together, a_follower_that_timed_out_has_not_ended,
                  a_verdict_from_a_task_group, a_name_with_a_dead_address, a_broken_connection_discards_the_idle_ones,
-                 a_large_reply_over_tls_and_then_the_end, a_hung_handler_is_reported):
+                 a_large_reply_over_tls_and_then_the_end, a_hung_handler_is_reported, errors_reach_their_functions):
         each(node.client, node.create_store())
 print("ok")
