@@ -1009,8 +1009,10 @@ public final class Quorate {
         config = Map.of("max_in_flight", 1L); // its order may matter
       }
       boolean holds = number(config, "max_in_flight") == 1;
-      // Consumers of 0.4.0 let others pass during a backoff.
-      if (number(config, "backoff_ms") > 0) return holds && settings.create != null ? Map.of("hold", true) : Map.of();
+      if (number(config, "backoff_ms") > 0) {
+        if (holds) warn("with a backoff, a max_in_flight of 1 keeps no order; leave out backoff_ms if you need one");
+        return Map.of();
+      }
       long longest = number(config, "max_backoff_ms") == 0 ? 60_000 : number(config, "max_backoff_ms");
       long ms = Math.min(1000L << Math.min(delivery.attempt() - 1, 12), Math.min(longest, LONGEST_NACK));
       return holds ? Map.of("delay_ms", ms, "hold", true) : Map.of("delay_ms", ms);

@@ -694,7 +694,8 @@ class Consumer {
     const config = this.create ?? await this.#config(store, { timeout: this.nodes.tryTimeoutMs })
       .catch(() => ({ max_in_flight: 1 })); // its order may matter
     const hold = config?.max_in_flight === 1 || undefined;
-    if (config?.backoff_ms) return this.create ? { hold } : {}; // consumers of 0.4.0 let others pass during a backoff
+    if (config?.backoff_ms && hold) warn("with a backoff, a max_in_flight of 1 keeps no order; leave out backoff_ms if you need one");
+    if (config?.backoff_ms) return {};
     return { delay_ms: Math.min(1e3 * 2 ** (attempt - 1), config?.max_backoff_ms || 60e3, LONGEST_NACK), hold };
   }
 

@@ -1142,7 +1142,9 @@ class _Consumer:
             config = {"max_in_flight": 1}  # its order may matter
         hold: Json = {"hold": True} if config.get("max_in_flight") == 1 else {}
         if config.get("backoff_ms"):
-            return hold if self.create else {}  # consumers of 0.4.0 let others pass during a backoff
+            if hold:
+                _warn("with a backoff, a max_in_flight of 1 keeps no order; leave out backoff_ms if you need one")
+            return {}
         ms = min(1000 << min(delivery.attempt - 1, 12), config.get("max_backoff_ms") or 60_000, _LONGEST_NACK_MS)
         return {"delay_ms": ms, **hold}
 

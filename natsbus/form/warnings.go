@@ -26,6 +26,7 @@ const (
 	warnNoVersion = "the snapshot has no version, so it stands for the stream's first event; " +
 		"send the version of the last event that its state includes"
 	warnFuture  = "from_time lies in the future, which does not delay the start; new events are delivered at once"
+	warnNoOrder = "with a backoff, a max_in_flight of 1 keeps no order; leave out backoff_ms if you need one"
 	warnOwnIDs  = "the idempotency key is not used, since each event has an id; a retry must have the same ids"
 	warnTags    = "the brackets in the header are part of the tags; separate tags by commas, or send a list in JSON"
 	warnExpect  = "an attribute of a CloudEvent is stored, not checked; send the header Expected-Version instead"
@@ -84,7 +85,8 @@ func WarningFor(request any, payload []byte) string {
 	case *api.SubscriptionConfig:
 		return cmp.Or(ofSubscription(q), ofNull(payload))
 	case *api.SubscriptionUpdateRequest:
-		return cmp.Or(ofQuery(q.Query), ofNull(payload))
+		given, _ := q.Apply(api.SubscriptionConfig{}) // the write reports an error
+		return cmp.Or(ofSubscription(&given), ofNull(payload))
 	case *api.FetchRequest:
 		return cmp.Or(ofSubscription(q.Config), ofNull(payload))
 	case *api.SubscriptionReplayRequest:
@@ -117,6 +119,8 @@ func ofSubscription(c *api.SubscriptionConfig) string {
 		return ""
 	case c.FromTime != nil && time.Until(*c.FromTime) > clocksDiffer:
 		return warnFuture
+	case c.MaxInFlight == 1 && c.BackoffMS > 0:
+		return warnNoOrder
 	}
 	return ofQuery(c.Query)
 }

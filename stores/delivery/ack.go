@@ -109,7 +109,7 @@ func (d *delivery) nack(
 			d.failed(it, now, time.Duration(r.DelayMS)*time.Millisecond, r.Park, r.Reason)
 			if r.Hold && it.state == itemDelayed {
 				it.state = itemHeld
-				d.flying++
+				d.flying, d.heldAt = d.flying+1, 0
 			}
 		case !d.postpone(it, now, r.LaterMS[i%len(r.LaterMS)]):
 			refused++

@@ -45,6 +45,7 @@ type delivery struct {
 	flying   int                // events in flight; with AckNone also those whose change is not committed
 	cached   int                // bytes of events that are kept until they are delivered
 	cachedAt uint64             // index of the last entry that deleted events, as of when the cache was filled
+	heldAt   uint64             // the same, as of the last look at the held events; see freeGone
 	fetches  []*fetch           // waiting fetches, in order of arrival
 	pushing  bool               // a client is subscribed to the push subject
 	pending  change             // the change to submit next

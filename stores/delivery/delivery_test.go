@@ -410,7 +410,7 @@ func TestOrderedWaitsForTheStream(t *testing.T) {
 
 func TestNoEventPassesOneThatIsHeld(t *testing.T) {
 	w := newWorld(t, api.SubscriptionConfig{MaxInFlight: 1})
-	w.append("a", "b", "c")
+	w.append("a", "b", "c", "d")
 	hold := func(position uint64) {
 		w.nack(api.SubscriptionNackRequest{Positions: []uint64{position}, DelayMS: 1000, Hold: true})
 	}
@@ -424,6 +424,9 @@ func TestNoEventPassesOneThatIsHeld(t *testing.T) {
 	storetest.Want(t, "the second", w.fetch(9), "2/1 ")
 	w.nack(api.SubscriptionNackRequest{Positions: []uint64{2}, Park: true, Hold: true})
 	storetest.Want(t, "after one that is parked", w.fetch(9), "3/1 ")
+	hold(3)
+	w.apply(fsm.ChangeBody(&fsm.StreamChange{Op: fsm.StreamTombstone, Stream: "c", Expected: api.ExpectAny}))
+	storetest.Want(t, "after one that is deleted", w.fetch(9)+w.fetch(9), "4/1 ")
 }
 
 func TestAFetchDoesNotScanWithAnotherQueryThanItsOwn(t *testing.T) {

@@ -42,6 +42,9 @@ func (d *delivery) dropFirstFetch() {
 // serve answers the waiting fetches in order, as long as there are events. A consumer gets no events that it
 // cannot receive, because they would stay in flight until they time out.
 func (d *delivery) serve(now time.Time) error {
+	if err := d.freeGone(now); err != nil {
+		return err
+	}
 	d.serveErasure(now)
 	for d.servable() {
 		f, window := d.fetches[0], Unbounded

@@ -129,3 +129,23 @@ func (s *Service) forgetAside(ctx context.Context, sub *fsm.Subscription, postpo
 	}
 	return nil
 }
+
+// freeGone ends the delay of held events that were deleted from the store, if consumers wait for their places.
+func (d *delivery) freeGone(now time.Time) error {
+	machine := d.events.stateMachine()
+	if d.capacity() > 0 || len(d.fetches) == 0 && !d.pushing || machine.Gone().Last() == d.heldAt {
+		return nil
+	}
+	d.heldAt = machine.Gone().Last()
+	var held []uint64
+	for _, it := range d.timers.items {
+		if it.state == itemHeld {
+			held = append(held, it.position)
+		}
+	}
+	gone, err := machine.GoneAmong(held)
+	for _, position := range gone {
+		d.redeliver(d.items[position], now, 0)
+	}
+	return err
+}

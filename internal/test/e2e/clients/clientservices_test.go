@@ -196,11 +196,6 @@ func (s *service) order() {
 		call := s.q.start("consume", obj{"store": s.name, "subscription": name, "erasures": erasures, "failures": 1})
 		mustEqual(s.T, name, call.succeeds(s.T).positions(), []uint64{1, 1, 2, 3})
 	}
-	if s.q.d.overHTTP() { // in Go, the program chooses its nack
-		create := obj{"max_in_flight": 1, "backoff_ms": 300}
-		call := s.q.start("consume", obj{"store": s.name, "subscription": "backoff", "create": create, "failures": 1})
-		mustEqual(s.T, "with a backoff", call.succeeds(s.T).positions(), []uint64{1, 1, 2, 3})
-	}
 }
 
 // unacked stops a consumer in the middle of a fetch whose events do not come again.

@@ -163,6 +163,7 @@ func TestADoubtfulRequestSucceedsWithAWarning(t *testing.T) {
 			{wide, "write.subscription.create.a", "", query(`"stream_prefixes":["s"]`), ""},
 			{wide, "write.subscription.update.a", "", query(`"stream_prefixes":["s.>"]`), "no wildcards"},
 			{wide, "write.subscription.update.a", "Idempotency-Key: k", `{"max_attempts":3}`, "twice"},
+			{wide, "write.subscription.update.a", "", `{"max_in_flight":1,"backoff_ms":5}`, "no order"},
 			{wide, "write.subscription.create.b", "", future, "future"},
 			{wide, "write.subscription.replay.b", "", `{"positions":[]}`, "all parked"},
 			{wide, "write.subscription.replay.b", "", `{}`, ""},
