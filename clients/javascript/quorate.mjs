@@ -458,6 +458,7 @@ const POLL = 250; // between fetches while a store is being handled
 const CAREFUL = 10; // after a slow handler, so many of its store's events are handled one to a fetch
 const SETTLE = 10e3; // for the tries of an ack or a nack
 const SLOW_HANDLER = "the handler has exceeded ack_wait_ms, which uses up an attempt of its event and of those that wait; raise ack_wait_ms";
+const RETURNED = "the handler has returned a function or an error, and its event is acknowledged; call or throw it instead";
 const UNHANDLED = "were not handled, and do not come again with ack: none";
 const SETTINGS_CHANGED = "the subscription no longer has the settings of this consumer; restart it if they are the right ones";
 // What an update must send to restore the default of each setting.
@@ -676,6 +677,7 @@ class Consumer {
       if (!nackOf(error)) throw error;
       result = error;
     }
+    if (typeof result === "function" || result instanceof Error) warn(RETURNED);
     if (nackOf(result)?.park && !position) throw new Error("the notice of an erasure cannot be parked");
     return result;
   }
@@ -1032,7 +1034,7 @@ class Exchange {
     } catch (error) {
       const cause = error?.cause?.errors?.[0] ?? error?.cause; // only Node says why fetch failed
       if (cause?.message === "unexpected redirect") throw redirected();
-      if (["connect", "getaddrinfo"].includes(cause?.syscall) || UNSENT.test(cause?.code)) {
+      if (["connect", "getaddrinfo"].includes(cause?.syscall) || UNSENT.test(cause?.code) || cause?.message === "bad port") {
         throw failure(503, "unreachable", String(cause), error);
       }
       throw failure(504, "no_answer", this.timedOut ? "timed out" : String(cause ?? error), error);

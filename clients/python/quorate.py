@@ -1112,6 +1112,8 @@ class _Consumer:
     async def outcome(self, returned: object) -> object:
         """Waits for the work that a handler has returned."""
         result = await self.nodes.io.result(returned)
+        if inspect.isfunction(result) or isinstance(result, BaseException) and not isinstance(result, Verdict):
+            _warn("the handler has returned a function or an exception, and its event is acknowledged; call or raise it instead")
         lazy = inspect.isgenerator(result) or isinstance(result, (AsyncGenerator, map, filter, itertools.starmap))
         if lazy or type(result).__name__ == "_AsCompletedIterator":
             raise _Unhandled("the handler is a generator, or returns one or a map, which does nothing by itself; use a list")
@@ -1128,8 +1130,6 @@ class _Consumer:
                     errors.append(error)
             if isinstance(result, Verdict):
                 verdicts.append(result)
-            elif isinstance(result, BaseException):
-                _warn("the handler has returned a list with an exception, and its event is acknowledged; raise it instead")
         if errors:
             raise errors[0]
         return _most_urgent(verdicts)

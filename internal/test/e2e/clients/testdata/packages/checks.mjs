@@ -52,6 +52,10 @@ for (const lazy of [function* () {}, () => [(function* () {})()], () => ({ [Symb
 const settled = new AbortController();
 await q.consume(store, "settled", () => (settled.abort(), Promise.allSettled([Promise.reject(1)])), { create: {}, signal: settled.signal });
 ok(/allSettled/.test(warnings.pop()));
+const curried = new AbortController();
+await q.consume(store, "curried", () => (curried.abort(), () => {}), { create: {}, signal: curried.signal });
+ok(/returned a function/.test(warnings.pop()));
+await rejects(new Quorate("http://127.0.0.1:10080", { timeoutMs: 1, tryTimeoutMs: 60e3 }).append(store, "s", events), { name: "unreachable" });
 const postponed = new AbortController();
 await q.consume(store, "postponed", () => (postponed.abort(), Promise.allSettled([later(3600e3)])), { create: {}, signal: postponed.signal });
 equal((await q.request(`${store}.read.subscription.postponed`)).postponed, 1);

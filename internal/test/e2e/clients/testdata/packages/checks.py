@@ -216,6 +216,10 @@ def errors_reach_their_functions(q, store):
     asyncio.run(main())
     q.append(store, "s", ONE)
     check.assertRaises(SystemExit, q.consume, store, "w", lambda _: fail().send(None), create={}, on_error=on_error)
+    stop = Stop()
+    with check.assertLogs("quorate") as logs:
+        q.consume(store, "returns", lambda _: [stop.set(), ValueError()], create={}, stop=stop)
+    check.assertIn("a function or an exception", logs.output[0])
 
 
 def a_verdict_from_a_task_group(q, store):
