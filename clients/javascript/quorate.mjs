@@ -458,7 +458,7 @@ const POLL = 250; // between fetches while a store is being handled
 const CAREFUL = 10; // after a slow handler, so many of its store's events are handled one to a fetch
 const SETTLE = 10e3; // for the tries of an ack or a nack
 const SLOW_HANDLER = "the handler has exceeded ack_wait_ms, which uses up an attempt of its event and of those that wait; raise ack_wait_ms";
-const RETURNED = "the handler has returned a function or an error, and its event is acknowledged; call or throw it instead";
+const RETURNED = "the handler has returned a function, an Observable or an error, which is ignored; its event is acknowledged";
 const UNHANDLED = "were not handled, and do not come again with ack: none";
 const SETTINGS_CHANGED = "the subscription no longer has the settings of this consumer; restart it if they are the right ones";
 // What an update must send to restore the default of each setting.
@@ -638,8 +638,7 @@ class Consumer {
     }
     if (isLazy(result)) {
       await this.#settle("nack", [delivery], { unseen: true });
-      throw new TypeError("the handler is a generator, or returns an iterator's map or an Observable, which does nothing by itself; " +
-        "use an array or a promise");
+      throw new TypeError("the handler is a generator, or returns an iterator's map, which does nothing by itself; use an array");
     }
     const nack = nackOf(result);
     if (!nack) return this.#settle("ack", [delivery]);
@@ -677,7 +676,7 @@ class Consumer {
       if (!nackOf(error)) throw error;
       result = error;
     }
-    if (typeof result === "function" || result instanceof Error) warn(RETURNED);
+    if (typeof result === "function" || result instanceof Error || result?.[Symbol.observable ?? "@@observable"]) warn(RETURNED);
     if (nackOf(result)?.park && !position) throw new Error("the notice of an erasure cannot be parked");
     return result;
   }
@@ -725,7 +724,7 @@ class Consumer {
   }
 }
 
-const isLazy = (value) => /Generator$|Iterator Helper$/.test(tagOf(value)) || Boolean(value?.[Symbol.observable ?? "@@observable"]);
+const isLazy = (value) => /Generator$|Iterator Helper$/.test(tagOf(value));
 
 /** Waits for all of a list, as from items.map(async …). Throws its first error, or returns its most urgent verdict. */
 async function verdictOfAll(list) {

@@ -46,15 +46,15 @@ deepEqual(warnings.slice(2).map((text) => text.match(/no wildcards|empty list/)?
 await rejects(q.update(store, "s", { initial: Object, evolve: Object, decide: Array, atempts: 1 }), /no option atempts/);
 await rejects(q.update(store, "s", { initial: Object, evolve: Object, decide() {} }), { name: "bad_request" });
 await rejects(q.consume("test-*", "w", Object, { erasure: true }), /no option erasure/);
-for (const lazy of [function* () {}, () => [(function* () {})()], () => ({ [Symbol.toStringTag]: "Iterator Helper" }), () => ({ "@@observable"() {} })]) {
+for (const lazy of [function* () {}, () => [(function* () {})()], () => ({ [Symbol.toStringTag]: "Iterator Helper" })]) {
   await rejects(q.consume(store, "w", lazy, { create: {} }), /generator/);
 }
 const settled = new AbortController();
 await q.consume(store, "settled", () => (settled.abort(), Promise.allSettled([Promise.reject(1)])), { create: {}, signal: settled.signal });
 ok(/allSettled/.test(warnings.pop()));
-const curried = new AbortController();
-await q.consume(store, "curried", () => (curried.abort(), () => {}), { create: {}, signal: curried.signal });
-ok(/returned a function/.test(warnings.pop()));
+const ignored = new AbortController();
+await q.consume(store, "ignored", () => (ignored.abort(), { "@@observable"() {} }), { create: {}, signal: ignored.signal });
+ok(/an Observable/.test(warnings.pop()));
 await rejects(new Quorate("http://127.0.0.1:10080", { timeoutMs: 1, tryTimeoutMs: 60e3 }).append(store, "s", events), { name: "unreachable" });
 const postponed = new AbortController();
 await q.consume(store, "postponed", () => (postponed.abort(), Promise.allSettled([later(3600e3)])), { create: {}, signal: postponed.signal });
