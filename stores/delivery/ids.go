@@ -15,3 +15,6 @@ func (x *dispatcher) publicID(stored uint64) uint64 {
 
 // storedID is the inverse of publicID, for any count of recoveries.
 func storedID(public uint64) uint64 { return public & (1<<storedIDBits - 1) }
+
+// recoveriesIn returns the count of recoveries that a public id has.
+func recoveriesIn(public uint64) uint64 { return public >> storedIDBits }

@@ -247,7 +247,7 @@ func (s *Service) fetchResponse(
 		events = []api.DeliveredEvent{}
 	}
 	for i := range events {
-		events[i].Recoveries = id >> storedIDBits
+		events[i].Recoveries = recoveriesIn(id)
 	}
 	return &api.SubscriptionFetchResponse{
 		Reply: api.Reply{Type: api.TypeSubscriptionFetch}, Store: s.replica.Name(), Subscription: name, ID: id,

@@ -14,7 +14,7 @@ func (d *delivery) tick(now time.Time) {
 	}
 	for d.timers.Len() > 0 && !d.timers.items[0].at.After(now) {
 		it := d.timers.items[0]
-		// With AckNone, the node that has fetched it is gone, and no consumer has failed.
+		// No consumer has failed: a delay has ended, or with AckNone, the node that has fetched it is gone.
 		if it.state != itemFlies || d.cfg.Ack == api.AckNone {
 			d.redeliver(it, now, 0)
 			continue

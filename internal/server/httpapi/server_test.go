@@ -385,7 +385,7 @@ func TestClientThatHasFinishedSending(t *testing.T) {
 // TestAWriteThatWasAbandonedDuringAPause: another node has written it, and its events may be erased by now.
 func TestAWriteThatWasAbandonedDuringAPause(t *testing.T) {
 	if runtime.GOOS != "linux" {
-		t.Skip("other systems do not report that a client has left")
+		t.Skip("NOT RUN: other systems do not report that a client has left")
 	}
 	m := startMock(t, 1000)
 	m.pauses.turn.Lock() // requests queue, as during a pause

@@ -108,13 +108,7 @@ func TestASubscriptionThatARecoveryHasLost(t *testing.T) {
 		s.run("store", "create", "gone") // the remaining node has it by the time that it has the next one
 		s.run("store", "create", "older")
 		s.run("append", "older", "a", "T", "0")
-		testcluster.Eventually(t, "the remaining node has the event", func() error {
-			info, err := client.New(left.Connect()).Store("older").LocalInfo(e2e.Patiently(t))
-			if err == nil && info.LastPosition == 0 {
-				err = errors.New("it has none")
-			}
-			return err
-		})
+		s.awaitCopy(left, "older", 1)
 		left.Stop()
 		s.Asks(s.Nodes[1], "older.write.subscription.create.crm", "")
 		s.KillAll()
@@ -168,13 +162,7 @@ func TestAnAckFromBeforeARecovery(t *testing.T) {
 		s.run("store", "create", "orders")
 		s.run("subscription", "create", "orders", "mail")
 		s.run("append", "orders", "a", "Kept", "0")
-		testcluster.Eventually(t, "the remaining node has the subscription", func() error {
-			info, err := client.New(left.Connect()).Store("orders").LocalInfo(e2e.Patiently(t))
-			if err == nil && info.LastPosition == 0 {
-				err = errors.New("it has no event")
-			}
-			return err
-		})
+		s.awaitCopy(left, "orders", 1) // and so the subscription
 		left.Stop()
 		s.Asks(s.Nodes[1], "orders.write.append.a", `{"events":[{"type":"Lost"}]}`)
 		old, err := at(s.Nodes[1]).Fetch(ctx, 2, 0)
