@@ -52,6 +52,9 @@ func (e *BackupEvent) Erased() (hash Digest, ok bool) {
 // BackupKey is a key and its value. A backup holds a store's state other than events in this form.
 type BackupKey struct{ Key, Value []byte }
 
+// KeyChange returns the value that a list of changed keys has for a key that was put. That of a deleted key is empty.
+func KeyChange(value []byte) []byte { return append([]byte{1}, value...) }
+
 // streamStateKey is the first byte of the key of a stream's state. The value begins with a byte of flags and
 // the first version that is not deleted (uvarint).
 const streamStateKey = 's'

@@ -36,6 +36,8 @@ type BackupKeysRequest struct {
 	ReadOptions
 	Set  string `json:"set,omitempty"`  // the Set of the first reply; if empty, the node reads the keys afresh
 	Page int    `json:"page,omitempty"` // the number of the page, from 0
+	// Since is the History of an earlier reply. It asks for only the keys that have changed since.
+	Since History `json:"since,omitempty"`
 }
 
 // BackupKeysResponse is a page of a set, which is a snapshot of the store's keys. The node keeps the set for a minute
@@ -52,6 +54,9 @@ type BackupKeysResponse struct {
 	Time        time.Time `json:"time,omitzero"`     // just after the keys were read, by the clock that stamps events
 	Applied     uint64    `json:"applied"`           // the Raft index that the answering node had applied
 	History     History   `json:"history,omitempty"` // the store's history when the keys were read
+	// Changes is true if the set has only the keys that have changed. The value of a deleted key is then empty, and
+	// any other begins with an extra byte. If the node does not know the changes, the set has all keys.
+	Changes bool `json:"changes,omitempty"`
 }
 
 // Steps of a restore.

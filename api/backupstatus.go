@@ -49,9 +49,11 @@ type BackupStatus struct {
 	EveryMS int64       `json:"every_ms,omitempty"` // the expected interval of backups, in ms; 0 means none
 	// Current says that the store has not changed since Last, as of a few seconds ago.
 	Current bool `json:"current,omitempty"`
-	// Since is when the oldest change that is in no backup was made: the store's first change after Last, or
-	// its creation. If Current is true, Since is the time of the reply.
+	// Since is when the oldest change that is in no backup was made: the store's first change after Last or
+	// Continuous, or its creation. If Current is true, Since is the time of the reply.
 	Since time.Time `json:"since,omitzero"`
+	// Continuous is the destination of the continuous backup that has the store's writes up to Since, if any.
+	Continuous string `json:"continuous,omitempty"`
 }
 
 // Every returns how often a backup is expected, or 0 if none is expected.

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"fmt"
+	"strconv"
 	"strings"
 	"time"
 )
@@ -48,6 +49,13 @@ func (h History) WithKeys(sum uint64) History {
 		return ""
 	}
 	return History(fmt.Sprintf("%s.%016x", h.Events(), sum))
+}
+
+// KeySum returns the checksum of the keys. ok is false if the History has none.
+func (h History) KeySum() (sum uint64, ok bool) {
+	_, keys, _ := strings.Cut(string(h), ".")
+	sum, err := strconv.ParseUint(keys, 16, 64)
+	return sum, err == nil
 }
 
 // Events returns the part that identifies the events.

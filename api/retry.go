@@ -137,6 +137,12 @@ func (r ConfigSubmitDeleteRequest) Retry() Retry { return safeIf(r.RequestID != 
 // Retry is safe: the cluster ignores the report of a backup if it knows a newer one.
 func (BackupReportRequest) Retry() Retry { return RetrySafe }
 
+// Retry is safe: the job's next report replaces this one.
+func (BackupJob) Retry() Retry { return RetrySafe }
+
+// Retry is safe: a record that exists stays.
+func (ConfigRestoreRequest) Retry() Retry { return RetrySafe }
+
 // Retry is safe unless a version is expected, which the first try changes.
 func (r UserPutRequest) Retry() Retry { return safeIf(r.ExpectedVersion == nil) }
 

@@ -14,6 +14,7 @@ const (
 	Reader       Role = "reader"        // reads events and subscribes to live events
 	Writer       Role = "writer"        // what an application needs: appends, reads and uses subscriptions
 	Consumer     Role = "consumer"      // consumes from subscriptions that others have created
+	Backup       Role = "backup"        // reads backups, but changes nothing
 	Admin        Role = "admin"         // may do everything with a store
 	Provisioner  Role = "provisioner"   // creates, changes, deletes and erases stores, but reads no events
 	Monitor      Role = "monitor"       // inspects the cluster, but reads no events
@@ -24,7 +25,10 @@ const (
 var roleLetters = []struct {
 	role   Role
 	letter string
-}{{Reader, "R"}, {Writer, "W"}, {Consumer, "C"}, {Admin, "A"}, {Provisioner, "P"}, {Monitor, "M"}, {ClusterAdmin, ""}}
+}{
+	{Reader, "R"}, {Writer, "W"}, {Consumer, "C"}, {Backup, "B"}, {Admin, "A"}, {Provisioner, "P"}, {Monitor, "M"},
+	{ClusterAdmin, ""},
+}
 
 // AllRoles returns all roles, beginning with the least privileged.
 func AllRoles() []Role {
@@ -35,8 +39,8 @@ func AllRoles() []Role {
 	return roles
 }
 
-// Roles names roles by their first letters: R reader, W writer, C consumer, A admin, P provisioner,
-// M monitor. A cluster admin need not be named.
+// Roles names roles by their first letters: R reader, W writer, C consumer, B backup, A admin,
+// P provisioner, M monitor. A cluster admin need not be named.
 type Roles string
 
 // Everybody stands for every user that the cluster knows, with or without roles.
@@ -71,7 +75,7 @@ var hears = map[string]Roles{
 
 // Grant gives a user a role.
 type Grant struct {
-	// Role is Reader, Writer, Consumer, Admin, Provisioner, Monitor or ClusterAdmin.
+	// Role is Reader, Writer, Consumer, Backup, Admin, Provisioner, Monitor or ClusterAdmin.
 	Role Role `json:"role"`
 	// Stores lists the stores that the role applies to, as names or as patterns in which * stands for any
 	// characters. It is empty for monitor and cluster-admin, which apply to the cluster.
@@ -110,6 +114,27 @@ func (g Grant) Covers(store string) bool {
 	return slices.ContainsFunc(g.Stores, func(pattern string) bool {
 		ok, err := path.Match(pattern, store)
 		return ok && err == nil && store != "" && store != ConfigStore && store != ClusterStore
+	})
+}
+
+// BackedUp returns the patterns of the stores that the grants allow to be backed up.
+func BackedUp(grants []Grant) (patterns []string) {
+	for _, g := range grants {
+		switch g.Role {
+		case ClusterAdmin:
+			return []string{"*"}
+		case Backup, Admin:
+			patterns = append(patterns, g.Stores...)
+		}
+	}
+	slices.Sort(patterns)
+	return slices.Compact(patterns)
+}
+
+// MayBackUpUsers reports whether the grants allow a CatalogueRequest.
+func MayBackUpUsers(grants []Grant) bool {
+	return slices.ContainsFunc(grants, func(g Grant) bool {
+		return g.Role == ClusterAdmin || g.Role == Backup && slices.Contains(g.Stores, "*")
 	})
 }
 

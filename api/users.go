@@ -113,6 +113,8 @@ type WhoamiResponse struct {
 	// Recoveries counts how often the cluster was recovered. Each time, stores may have lost their last events,
 	// and given those positions to others.
 	Recoveries int `json:"recoveries,omitempty"`
+	// Time is the time by the answering node's clock.
+	Time time.Time `json:"time,omitzero"`
 }
 
 // AdminUser is the user of a client that has one of the keys that the nodes were started with. No user record

@@ -67,19 +67,12 @@ func (s *Store) Backup(ctx context.Context, w io.Writer, o BackupOptions) (*Back
 func (s *Store) backupHeader(ctx context.Context, before BackupChain) (*BackupHeader, error) {
 	ctx, cancel := context.WithTimeout(ctx, askPatience)
 	defer cancel()
-	record, err := s.client.StoreRecord(ctx, s.name)
-	if err != nil {
-		return nil, err
-	}
 	cluster, err := s.client.clusterID(ctx)
 	if err != nil {
 		return nil, err
 	}
-	h := &BackupHeader{
-		Format: backupFormat, Store: s.name, Incarnation: record.Incarnation, Cluster: cluster, Version: api.Version,
-		Time: time.Now().UTC(), Options: record.Options, SameAs: record.SameAs,
-	}
-	if err := s.noteFollowers(ctx, h); err != nil {
+	h := new(BackupHeader)
+	if err := s.describe(ctx, h, cluster); err != nil {
 		return nil, err
 	}
 	if len(before) == 0 {
@@ -92,6 +85,21 @@ func (s *Store) backupHeader(ctx context.Context, before BackupChain) (*BackupHe
 	return h, before.linked()
 }
 
+// describe fills h with the header of a full backup.
+func (s *Store) describe(ctx context.Context, h *BackupHeader, cluster string) error {
+	ctx, cancel := context.WithTimeout(ctx, askPatience)
+	defer cancel()
+	record, err := s.client.StoreRecord(ctx, s.name)
+	if err != nil {
+		return err
+	}
+	*h = BackupHeader{
+		Format: backupFormat, Store: s.name, Incarnation: record.Incarnation, Cluster: cluster, Version: api.Version,
+		Time: time.Now().UTC(), Options: record.Options, SameAs: record.SameAs,
+	}
+	return s.noteFollowers(ctx, h)
+}
+
 // backUp writes the events and keys that b's file does not have yet, and finishes the file.
 func (s *Store) backUp(ctx context.Context, b *backupWriter, h *BackupHeader, o BackupOptions) (*BackupSummary, error) {
 	if len(o.Continue) > 0 {
@@ -102,7 +110,7 @@ func (s *Store) backUp(ctx context.Context, b *backupWriter, h *BackupHeader, o 
 	if err := job.run(ctx); err != nil {
 		return nil, fmt.Errorf("back up %s: %w", s.name, err)
 	}
-	if err := b.finish(); err != nil {
+	if err := b.finish(time.Now()); err != nil {
 		return nil, err
 	}
 	summary := b.summary.BackupSummary
@@ -116,6 +124,7 @@ type backupJob struct {
 	incarnation uint64
 	scavenged   uint64 // highest applied index of a page with a deleted event whose space was freed
 	progress    func(BackupProgress)
+	from        *BackupMark // set for a section
 }
 
 // Limits for catching up with a store that is being written to.
@@ -134,9 +143,11 @@ var (
 
 func (j *backupJob) run(ctx context.Context) error {
 	var why error
-	for range backupSets {
-		if err := j.near(ctx); err != nil {
-			return err
+	for try := range backupSets {
+		if try > 0 || j.from == nil { // a section usually lacks few events
+			if err := j.near(ctx); err != nil {
+				return err
+			}
 		}
 		why = j.set(ctx)
 		if !errors.Is(why, errSetLost) && !errors.Is(why, errSetOld) {
@@ -167,15 +178,9 @@ func (j *backupJob) near(ctx context.Context) error {
 // scavenged event are unusable, even though they may already record that deletion. The events are kept, and
 // the next attempt gets newer keys.
 func (j *backupJob) set(ctx context.Context) error {
-	keys, err := j.page(ctx, api.BackupKeysRequest{})
+	keys, err := j.firstPage(ctx)
 	if err != nil {
 		return err
-	}
-	if err := j.same(keys.Incarnation); err != nil {
-		return err
-	}
-	if len(j.before) > 0 && j.before.Last().LostBy(keys.Applied, keys.History) {
-		return fmt.Errorf("%w: the store has lost writes that the backup has, as after a recovery", ErrBackupDiverged)
 	}
 	if keys.Position < j.out.summary.Position { // the events came from a node that was slightly ahead
 		return errSetOld
@@ -201,6 +206,35 @@ func (j *backupJob) set(ctx context.Context) error {
 		return errSetLost
 	}
 	return err
+}
+
+// firstPage begins a set of keys, and checks that the store descends from the state that is continued.
+func (j *backupJob) firstPage(ctx context.Context) (*api.BackupKeysResponse, error) {
+	var from BackupMark
+	var r api.BackupKeysRequest
+	if j.from != nil {
+		from, r.Since = *j.from, j.from.History
+	} else if len(j.before) > 0 {
+		from = j.before.Last().Mark()
+	}
+	keys, err := j.page(ctx, r)
+	if r.Since != "" && errors.Is(err, api.ErrBadRequest) { // Compat 0.4.0: its nodes refuse the field
+		keys, err = j.page(ctx, api.BackupKeysRequest{})
+	}
+	if err == nil {
+		err = j.same(keys.Incarnation)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if from.lostBy(keys.Applied, keys.History) || keys.Position < from.Position {
+		return nil, fmt.Errorf("%w: the store has lost writes that the backup has, as after a recovery",
+			ErrBackupDiverged)
+	}
+	if j.out.keyFrames = frameKeys; keys.Changes {
+		j.out.keyFrames = frameChanges
+	}
+	return keys, nil
 }
 
 func (j *backupJob) page(ctx context.Context, r api.BackupKeysRequest) (*api.BackupKeysResponse, error) {

@@ -9,6 +9,7 @@ import (
 	"hash"
 	"io"
 	"iter"
+	"sync"
 	"time"
 
 	"github.com/klauspost/compress/zstd"
@@ -29,8 +30,8 @@ import (
 //
 // A full backup has format 1, which every release reads, or 2 if its store has erasures. A part has format 2,
 // and continues the file that its header names. It has the new events, and in frames of kind C the keys that
-// have changed. There, a value is keyPut followed by the new value, or empty for a deleted key. The summary
-// of a part covers all files up to and including it.
+// have changed. There, values have the form of api.KeyChange. The summary of a part
+// covers all files up to and including it.
 const (
 	backupMagic   = "QUORATE-BACKUP "
 	backupEnd     = "QUORATE-END "
@@ -41,7 +42,7 @@ const (
 	frameEvents  = 'E'
 	frameKeys    = 'K'
 	frameChanges = 'C'
-	keyPut       = 1
+	frameAbout   = 'H' // only in a section
 
 	pageSize  = 640 << 10 // the page size that nodes use
 	maxHeader = 64 << 10
@@ -100,7 +101,7 @@ type backupWriter struct {
 	out           io.Writer
 	sum           hash.Hash
 	written       int64
-	frames        *zstd.Encoder
+	keyFrames     byte   // the kind of frame that pages of keys get
 	plain, packed []byte // buffers for the last frame, before and after compression
 	digests       api.Digester
 	summary       backupTrailer
@@ -118,17 +119,20 @@ func (b *backupWriter) Write(p []byte) (int, error) {
 
 // newBackupWriter returns a writer of the file that follows the chain, which may be empty.
 func newBackupWriter(w io.Writer, before BackupChain) (b *backupWriter, err error) {
-	b = &backupWriter{out: w, sum: sha256.New()}
+	b = &backupWriter{out: w, sum: sha256.New(), keyFrames: frameKeys}
 	if len(before) > 0 {
 		b.summary.BackupSummary = before.Last().Summary.ofEvents()
-		if b.summary.Last, err = before.Last().lastEvent(); err != nil {
-			return nil, err
-		}
+		b.summary.Last, err = before.Last().lastEvent()
 	}
-	b.frames, err = zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithEncoderCRC(true),
-		zstd.WithWindowSize(1<<20))
 	return b, err
 }
+
+// frameEncoder is shared, because creating one takes longer than most backups of a few events.
+var frameEncoder = sync.OnceValue(func() *zstd.Encoder {
+	e, _ := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(2), zstd.WithEncoderCRC(true), // these options are valid
+		zstd.WithWindowSize(1<<20))
+	return e
+})
 
 func (b *backupWriter) header(h *BackupHeader) error {
 	raw, err := api.Marshal(h)
@@ -162,18 +166,18 @@ func (b *backupWriter) keys(page []byte) error {
 	if b.changes != nil {
 		return b.changes.addPage(keys)
 	}
-	return b.frame(frameKeys, page)
+	return b.frame(b.keyFrames, page)
 }
 
 func (b *backupWriter) frame(kind byte, page []byte) error {
 	b.plain = append(binary.BigEndian.AppendUint32(append(b.plain[:0], kind), uint32(len(page))), page...)
-	b.packed = b.frames.EncodeAll(b.plain, b.packed[:0])
+	b.packed = frameEncoder().EncodeAll(b.plain, b.packed[:0])
 	_, err := b.Write(b.packed)
 	return err
 }
 
 // finish writes the trailer and the file's last line.
-func (b *backupWriter) finish() error {
+func (b *backupWriter) finish(now time.Time) error {
 	if len(b.adopted) > 0 {
 		return errStaleStubs
 	}
@@ -182,7 +186,7 @@ func (b *backupWriter) finish() error {
 			return err
 		}
 	}
-	b.summary.Time, b.summary.At = time.Now().UTC(), b.written
+	b.summary.Time, b.summary.At = now.UTC(), b.written
 	trailer, err := api.Marshal(b.summary)
 	if err != nil {
 		return err

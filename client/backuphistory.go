@@ -60,7 +60,11 @@ func (c BackupChain) HistoryAt(position uint64) (api.History, error) {
 // LostBy reports whether a later state of the store cannot descend from the file's state, because it is at an
 // earlier Raft index, or has other contents at the same index. A result of false proves nothing.
 func (f *BackupFile) LostBy(applied uint64, h api.History) bool {
-	return applied > 0 && applied < f.Applied || applied == f.Applied && h.Differs(f.History)
+	return f.Mark().lostBy(applied, h)
+}
+
+func (m BackupMark) lostBy(applied uint64, h api.History) bool {
+	return applied > 0 && applied < m.Applied || applied == m.Applied && h.Differs(m.History)
 }
 
 // UndoneBy reports whether a later backup of the store lacks a delete, a truncation or an erasure that the

@@ -39,10 +39,15 @@ func (c BackupChain) mergedKeys() iter.Seq2[api.BackupKey, error] {
 	if len(c) == 1 {
 		return c[0].keys
 	}
+	return overlaid(c[:len(c)/2].mergedKeys(), c[len(c)/2:].mergedKeys())
+}
+
+// overlaid yields the keys of both sequences. Where both have a key, it yields the later value.
+func overlaid(earlier, later iter.Seq2[api.BackupKey, error]) iter.Seq2[api.BackupKey, error] {
 	return func(yield func(api.BackupKey, error) bool) {
-		newer := pullKeys(c[len(c)/2:].mergedKeys())
+		newer := pullKeys(later)
 		defer newer.stop()
-		for k, err := range c[:len(c)/2].mergedKeys() {
+		for k, err := range earlier {
 			for err == nil && newer.before(k.Key) {
 				if !yield(newer.take(), nil) {
 					return
@@ -73,18 +78,22 @@ func (f *BackupFile) keys(yield func(api.BackupKey, error) bool) {
 			return
 		}
 		for _, k := range page.keys {
-			switch {
-			case page.kind == frameKeys:
-			case len(k.Value) == 0:
-				k.Value = nil
-			default:
-				k.Value = k.Value[1:]
+			if page.kind == frameChanges {
+				k.Value = changedTo(k.Value)
 			}
 			if !yield(k, nil) {
 				return
 			}
 		}
 	}
+}
+
+// changedTo reverses api.KeyChange.
+func changedTo(change []byte) []byte {
+	if len(change) == 0 {
+		return nil
+	}
+	return change[1:]
 }
 
 // keyCursor is a cursor over a sequence of keys. An error ends the sequence.
@@ -177,7 +186,7 @@ func (d *keyDiff) add(k api.BackupKey) {
 	} else if e, ok := k.Erasure(); ok {
 		d.erased[e.Hash] = true
 	}
-	d.changed(k.Key, append([]byte{keyPut}, k.Value...))
+	d.changed(k.Key, api.KeyChange(k.Value))
 }
 
 // end is called after the last of the later keys.

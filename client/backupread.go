@@ -13,6 +13,7 @@ import (
 	"io"
 	"iter"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/klauspost/compress/zstd"
@@ -216,16 +217,22 @@ type backupPage struct {
 	keys   []api.BackupKey
 }
 
+// frameDecoders holds decoders without concurrency, which have no goroutine and need not be closed.
+var frameDecoders = sync.Pool{New: func() any {
+	d, _ := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1)) // this option is valid
+	return d
+}}
+
 // pages yields the pages from an offset in the file onwards. It ends with the first error.
 func (f *BackupFile) pages(from int64) iter.Seq2[backupPage, error] {
 	return func(yield func(backupPage, error) bool) {
-		frames, err := zstd.NewReader(bufio.NewReader(io.NewSectionReader(f.file, from, max(0, f.stop-from))),
-			zstd.WithDecoderConcurrency(1))
-		if err != nil {
+		frames := frameDecoders.Get().(*zstd.Decoder)
+		defer frameDecoders.Put(frames)
+		defer frames.Reset(nil)
+		if err := frames.Reset(bufio.NewReader(io.NewSectionReader(f.file, from, max(0, f.stop-from)))); err != nil {
 			yield(backupPage{}, err)
 			return
 		}
-		defer frames.Close()
 		for {
 			page, err := readFrame(frames)
 			if errors.Is(err, io.EOF) {
@@ -248,12 +255,15 @@ func readFrame(r io.Reader) (p backupPage, err error) {
 		return p, err // io.EOF: there is no more
 	}
 	n := binary.BigEndian.Uint32(head[1:])
-	if n > maxFrame || head[0] != frameEvents && head[0] != frameKeys && head[0] != frameChanges {
+	if n > maxFrame || !slices.Contains([]byte{frameEvents, frameKeys, frameChanges, frameAbout}, head[0]) {
 		return p, fmt.Errorf("a page of kind %q with %d bytes", head[0], n)
 	}
 	p = backupPage{kind: head[0], data: make([]byte, n)}
 	if _, err := io.ReadFull(r, p.data); err != nil {
 		return p, io.ErrUnexpectedEOF
+	}
+	if p.kind == frameAbout {
+		return p, nil
 	}
 	if p.kind != frameEvents {
 		first, keys, err := api.DecodeBackupKeys(p.data)

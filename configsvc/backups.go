@@ -41,7 +41,7 @@ func (s *Service) ReportBackup(
 ) (*api.BackupStatusResponse, *api.Error) {
 	s.backups.turn.Lock()
 	defer s.backups.turn.Unlock()
-	res, err := s.BackupStatus(ctx, store, api.ReadOptions{})
+	res, err := s.reportedBackups(ctx, store, api.ReadOptions{})
 	if err != nil {
 		return nil, err
 	}
@@ -96,6 +96,19 @@ func (s *Service) putBackupStatus(store string, status api.BackupStatus) *api.Er
 func (s *Service) BackupStatus(
 	ctx context.Context, store string, o api.ReadOptions,
 ) (*api.BackupStatusResponse, *api.Error) {
+	res, refused := s.reportedBackups(ctx, store, o)
+	if refused != nil {
+		return nil, refused
+	}
+	jobs, err := s.BackupJobs.All()
+	cover(&res.BackupStatus, jobs)
+	return res, api.AsError(err)
+}
+
+// reportedBackups is BackupStatus without continuous backups.
+func (s *Service) reportedBackups(
+	ctx context.Context, store string, o api.ReadOptions,
+) (*api.BackupStatusResponse, *api.Error) {
 	record, refused := s.Get(ctx, store, o)
 	if refused != nil {
 		return nil, refused
@@ -137,13 +150,21 @@ func (s *Service) readBackups() (list []api.BackupStatus, err error) {
 	if err != nil {
 		return nil, err
 	}
+	jobs, err := s.BackupJobs.All()
+	if err != nil {
+		return nil, err
+	}
 	for _, store := range slices.Sorted(maps.Keys(noted)) {
 		record, exists := s.Record(store)
+		if !exists {
+			continue
+		}
 		status, err := backupStatus(&record, noted[store])
 		if err != nil {
 			return nil, err
 		}
-		if exists && (status.Last != nil || status.EveryMS > 0) {
+		if status.Last != nil || status.EveryMS > 0 {
+			cover(&status, jobs)
 			list = append(list, status)
 		}
 	}

@@ -26,12 +26,12 @@ type covered struct {
 }
 
 // writtenOut yields the patterns whose stores must be listed by name in NATS permissions. NATS can express
-// a whole name and the pattern for all stores, and a provisioner receives no store's events.
+// a whole name and the pattern for all stores, and the roles provisioner and backup receive no store's events.
 func writtenOut(grants []api.Grant) iter.Seq[string] {
 	return func(yield func(string) bool) {
 		for _, g := range grants {
 			for _, pattern := range g.Stores {
-				if g.Role != api.Provisioner && strings.Contains(pattern, "*") &&
+				if g.Role != api.Provisioner && g.Role != api.Backup && strings.Contains(pattern, "*") &&
 					strings.Trim(pattern, "*") != "" && !yield(pattern) {
 					return
 				}

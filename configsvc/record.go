@@ -81,6 +81,10 @@ func (p *projection) apply(e api.Event) error {
 	if e.Stream == rosterStream {
 		return p.applyRoster(e)
 	}
+	if e.Stream == backupJobStream {
+		p.position = e.Position
+		return nil
+	}
 	if strings.HasPrefix(e.Stream, followerStream) {
 		return p.applyFollower(e)
 	}

@@ -64,6 +64,8 @@ type Config struct {
 
 // Service serves the records and keeps the node's stores in step with them.
 type Service struct {
+	BackupJobs    *BackupJobs
+	Catalogue     Catalogue
 	Eraser        *Eraser
 	Followers     *Followers
 	Notices       Notices
@@ -114,6 +116,7 @@ func Start(cfg Config) (*Service, error) {
 	}
 	s.store.Store(cfg.Store)
 	s.Eraser, s.Followers, s.Placer = &Eraser{s: s}, &Followers{s: s}, &Placer{s: s}
+	s.BackupJobs, s.Catalogue = &BackupJobs{s: s}, Catalogue{s}
 	s.Notices, s.StreamNotices = Notices{s.Eraser}, StreamNotices{s.Eraser}
 	s.state.roster.Level = cfg.FormedAt
 	s.state.members.auth.Required = cfg.RequireUsers

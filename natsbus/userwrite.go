@@ -94,6 +94,11 @@ func (w *userWrite) decode(r *request) (err *api.Error) {
 	if w.Request, err = decodeExpecting(r, w.Request, &w.put, &w.put.ExpectedVersion); err != nil {
 		return err
 	}
+	if u := (configsvc.User{Grants: w.put.Grants}); u.Has(api.Backup) {
+		if err := w.backend.Load().Directory.CheckUpgraded("the role backup"); err != nil {
+			return err
+		}
+	}
 	for _, key := range w.put.Keys {
 		if !nkeys.IsValidPublicUserKey(key) && !nkeys.IsValidPublicAccountKey(key) {
 			return api.ErrBadRequest.With("%.80q is not the public key of a NATS user or account; "+
@@ -159,6 +164,7 @@ func (r *request) whoami() *api.WhoamiResponse {
 		Required:   be.Config.Users().Required,
 		Cluster:    be.Directory.ClusterID(),
 		Recoveries: be.Directory.Recoveries(),
+		Time:       time.Now().UTC().Truncate(time.Microsecond),
 	}
 	if r.asker != server.NoUser {
 		who.Grants = append(who.Grants, r.asker.Grants...)

@@ -150,6 +150,10 @@ func init() {
 		{config, r, "erased"}:     {read: (*reads).readStoreErased, work: asksAll},
 		{config, r, "erasures"}:   {read: (*reads).readStoreErasures, work: asksAll},
 
+		{config, w, "backup_job"}: configures((*configurator).backupJobWrite),
+		{config, w, "restore"}:    configures((*configurator).restoreWrite),
+		{config, r, "catalogue"}:  {read: (*reads).readCatalogue},
+
 		{config, w, "follower"}:        configures((*configurator).followerWrite),
 		{config, w, "follower_delete"}: configures((*configurator).followerDeleteWrite).with(audited),
 		{config, r, "followers"}:       {read: (*reads).listFollowers, work: asksAll},

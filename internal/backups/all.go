@@ -13,6 +13,8 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/backups/archive"
+	"github.com/quorate/quorate/internal/backups/bucket"
 	"github.com/quorate/quorate/internal/base/english"
 )
 
@@ -42,9 +44,13 @@ type Run struct {
 //
 // With Continue, All skips the stores that have not changed and returns their number.
 func (w *Writer) All(ctx context.Context, run Run) (unchanged int, _ error) {
+	catalogue, err := w.beginCatalogue(ctx, run.Dir)
+	if err != nil {
+		return 0, err
+	}
 	stores, err := w.stores(ctx)
 	if err == nil {
-		err = makeFolder(run.Dir)
+		err = MakeFolder(run.Dir)
 	}
 	if err != nil {
 		return 0, err
@@ -68,8 +74,9 @@ func (w *Writer) All(ctx context.Context, run Run) (unchanged int, _ error) {
 	}
 	failed := 0
 	for _, record := range j.leftFirst(stores) {
-		store := record.Store
+		store, key := record.Store, archive.Key{Store: record.Store, Incarnation: record.Incarnation}
 		if s.settled(record) {
+			catalogue.covered[key] = client.BackupMark{Applied: s.heads[store].Applied}
 			unchanged++
 			continue
 		}
@@ -98,11 +105,19 @@ func (w *Writer) All(ctx context.Context, run Run) (unchanged int, _ error) {
 		}
 		if good == nil {
 			run.Report(store, nil)
-		} else if run.Report(store, good.Backup) {
+			continue
+		}
+		key.Incarnation = good.Backup.Header.Incarnation
+		catalogue.covered[key] = good.Backup.Mark()
+		if run.Report(store, good.Backup) {
 			s.note(record, good)
 		}
 	}
-	if err := errors.Join(j.end(), s.save()); err != nil || failed == 0 {
+	err = catalogue.write(ctx, func(store string) uint64 { return s.heads[store].Erasures })
+	if err != nil {
+		err = fmt.Errorf("the catalogue is not written, so a restore may bring back deleted stores: %w", err)
+	}
+	if err := errors.Join(err, j.end(), s.save()); err != nil || failed == 0 {
 		return unchanged, err
 	}
 	return unchanged, fmt.Errorf("%d of %s failed", failed, english.Count(len(stores), "store"))
@@ -136,7 +151,7 @@ func (w *Writer) exists(ctx context.Context, store string) error {
 // one backs up a single store into its folder.
 func (w *Writer) one(ctx context.Context, run Run, store string, j *journal) (*Written, error) {
 	dir := filepath.Join(run.Dir, store)
-	if err := makeFolder(dir); err != nil {
+	if err := MakeFolder(dir); err != nil {
 		return nil, err
 	}
 	if run.Continue || j.done[store] && w.knowsErasures(ctx, dir, store) {
@@ -208,14 +223,15 @@ func (w *Writer) continueNewest(ctx context.Context, dir, store string) (*Writte
 	return written, nil
 }
 
-func makeFolder(dir string) error {
+// MakeFolder creates a folder for backups, unless it exists.
+func MakeFolder(dir string) error {
 	if info, err := os.Stat(dir); err == nil && info.IsDir() {
 		return nil
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	return SyncFolder(filepath.Dir(filepath.Clean(dir)))
+	return bucket.SyncFolder(filepath.Dir(filepath.Clean(dir)))
 }
 
 // journal is the open runFile; a run with Continue has none. The file is not synced, because a lost line only

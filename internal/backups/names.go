@@ -43,6 +43,13 @@ func fullsIn(dir string) (paths []string, err error) {
 	return paths, err
 }
 
+// FullTime returns the time of the full backup that a file in a store's folder belongs to, judging by its name.
+func FullTime(name string) (_ time.Time, ok bool) {
+	stem, _ := splitName(name)
+	at, err := time.Parse(fullLayout, stem)
+	return at, err == nil
+}
+
 var nameForm = regexp.MustCompile(`(?s)^(.*?)(?:\.part-(\d{4,9}))?(?:\.gz|\.zst|\.bz2)?$`)
 
 // splitName returns the name of the full backup, and the number of the part or 0. It ignores the suffix of a

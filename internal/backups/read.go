@@ -21,6 +21,9 @@ import (
 // UsageError reports that a path on the command line cannot be used for the given purpose.
 type UsageError struct{ error }
 
+// Usagef returns a UsageError.
+func Usagef(format string, args ...any) error { return UsageError{fmt.Errorf(format, args...)} }
+
 // Reader finds the files of backups, and keeps them open until Close.
 type Reader struct {
 	Stdin io.Reader // read for the path "-"

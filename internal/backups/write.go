@@ -7,12 +7,12 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/backups/bucket"
 	"github.com/quorate/quorate/internal/base/disk"
 )
 
@@ -293,7 +293,7 @@ func (t Target) place(tmp string) error {
 	if err := t.rename(tmp); err != nil {
 		return fmt.Errorf("%w (the backup is complete, and is in %s)", err, tmp)
 	}
-	return SyncFolder(filepath.Dir(t.Path))
+	return bucket.SyncFolder(filepath.Dir(t.Path))
 }
 
 func (t Target) rename(tmp string) error {
@@ -311,12 +311,4 @@ func (t Target) rename(tmp string) error {
 		return err
 	}
 	return os.Rename(tmp, t.Path)
-}
-
-// SyncFolder makes new names in the folder durable.
-func SyncFolder(dir string) error {
-	if runtime.GOOS == "windows" { // Windows syncs a name with its file, and cannot open a folder to sync it
-		return nil
-	}
-	return disk.SyncDir(dir)
 }

@@ -90,7 +90,7 @@ func (c *authSecretCmd) Run(e *env) error {
 
 // grantFlags specify what a user may do.
 type grantFlags struct {
-	Role  string   `help:"reader, writer, consumer, admin or provisioner of stores; monitor or cluster-admin." type:"name" placeholder:"ROLE"`
+	Role  string   `help:"reader, writer, consumer, backup, admin or provisioner of stores; monitor or cluster-admin." type:"name" placeholder:"ROLE"`
 	Store []string `help:"A store, or a pattern such as 'tenant-*'; repeat for more, or separate them by commas." type:"name" placeholder:"STORE"`
 }
 

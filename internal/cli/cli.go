@@ -39,8 +39,8 @@ type commandLine struct {
 	View         viewCmd         `cmd:"" help:"Keep tables of PostgreSQL in step with a store, from a file of SQL."`
 	Console      consoleCmd      `cmd:"" help:"Print the address of the web console. For a user, the address is a one-time sign-in."`
 	Feed         feedCmd         `cmd:"" help:"Send the events of a store, or of a pattern, into JetStream, or to a URL as webhooks."`
-	Backup       backupCmd       `cmd:"" help:"Back up a store, or all stores, while they are in use."`
-	Restore      restoreCmd      `cmd:"" help:"Restore a backup into a new store, of any name, in any cluster, up to any time."`
+	Backup       backupCmd       `cmd:"" help:"Back up a store, or the whole cluster, once or continuously."`
+	Restore      restoreCmd      `cmd:"" help:"Restore a store under any name, or a whole cluster, up to any time."`
 	Export       exportCmd       `cmd:"" help:"Write a store's events as NDJSON, for people and other programs."`
 	Import       importCmd       `cmd:"" help:"Append events from NDJSON in their order; events that exist already are skipped."`
 	Verify       verifyCmd       `cmd:"" help:"Check every replica of stores against its checksums and the other replicas, and repair damage."`

@@ -13,7 +13,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
-	"github.com/quorate/quorate/internal/backups"
+	"github.com/quorate/quorate/internal/backups/bucket"
 	"github.com/quorate/quorate/internal/base/english"
 )
 
@@ -76,7 +76,7 @@ func (c *exportCmd) Run(e *env) (err error) {
 		return c.unwritten(err)
 	}
 	if file, ok := out.(*os.File); ok && c.File != "-" {
-		if err := errors.Join(file.Sync(), backups.SyncFolder(filepath.Dir(c.File))); err != nil {
+		if err := errors.Join(file.Sync(), bucket.SyncFolder(filepath.Dir(c.File))); err != nil {
 			return c.unwritten(err)
 		}
 		return c.print(e, map[string]any{

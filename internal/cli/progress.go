@@ -21,6 +21,7 @@ type shown struct {
 	began time.Time
 	last  time.Time
 	width int // of the line currently displayed
+	quiet bool
 
 	log       io.Writer // standard error if it is not a terminal, otherwise nil
 	explained time.Time
@@ -29,7 +30,7 @@ type shown struct {
 
 func newShown(e *env, quiet bool) *shown {
 	s := &shown{out: unescaped(e.stderr), began: time.Now(), last: time.Now()} // unescaped to let \r through
-	if quiet || !isTerminal(e.stderr) {
+	if s.quiet = quiet; quiet || !isTerminal(e.stderr) {
 		s.out = io.Discard
 	}
 	if !isTerminal(e.stderr) {
@@ -53,6 +54,18 @@ func (s *shown) say(line func() string) {
 	text := shell.Cell(line())
 	fmt.Fprintf(s.out, "\r%-*s", s.width, text)
 	s.last, s.width = now, len(text)
+}
+
+// tellEvery is how often tell logs the progress if standard error is not a terminal.
+const tellEvery = 10 * time.Second
+
+// tell is like say, for work that is long enough to be followed in a log.
+func (s *shown) tell(line func() string) {
+	s.say(line)
+	if s.log != nil && !s.quiet && time.Since(s.explained) >= tellEvery {
+		fmt.Fprintln(s.log, shell.Cell(line()))
+		s.explained = time.Now()
+	}
 }
 
 // explainEvery is how long a command may wait before it logs the reason, if standard error is not a terminal.

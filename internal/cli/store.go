@@ -22,6 +22,7 @@ type storeCmd struct {
 	List   storeListCmd   `cmd:"" help:"List stores, or their usage."`
 	Info   storeInfoCmd   `cmd:"" help:"Describe a store."`
 	Update storeUpdateCmd `cmd:"" help:"Change a store's options."`
+	Copy   storeCopyCmd   `cmd:"" help:"Copy a store under another name, as it is or up to a time."`
 	Delete storeDeleteCmd `cmd:"" help:"Delete a store; its files are moved to removed/ on every node."`
 	Erase  storeEraseCmd  `cmd:"" help:"Delete a store permanently, and remove it from every file of every node."`
 	Erased storeErasedCmd `cmd:"" help:"Show each node's progress with a store's erasure, or list erased stores."`
@@ -162,7 +163,7 @@ func (c *storeInfoCmd) Run(e *env) error {
 			fmt.Fprintf(w, "in use\t%d%s bytes on %s\n", info.Bytes, ofLimit(l.MaxBytes), info.Node)
 			fmt.Fprintf(w, "disk\t%s on %s\n", english.Count(info.DiskBytes, "byte"), info.Node)
 			if b, err := cl.BackupStatus(ctx, c.Name, api.ReadOptions{Consistency: api.Local}); err == nil &&
-				(b.Last != nil || b.EveryMS > 0) {
+				(b.Last != nil || b.Continuous != "" || b.EveryMS > 0) {
 				fmt.Fprintf(w, "last backup\t%s\n", backupStatus(&b.BackupStatus))
 			}
 			printLimits(w, &l)

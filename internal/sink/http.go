@@ -3,6 +3,7 @@ package sink
 import (
 	"encoding/json"
 	"fmt"
+	"log/slog"
 	"net"
 	"net/http"
 	"time"
@@ -14,38 +15,43 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// serve answers /healthz, /readyz and /metrics until stop is called.
-func (m *Monitor) serve(address string) (stop func() error, err error) {
+// Serve answers /healthz, /readyz and /metrics for a worker until stop is called. It does nothing without an address.
+func Serve[S any](
+	address string, log *slog.Logger, collect prometheus.CollectorFunc, status func() (_ S, ready bool),
+) (stop func() error, err error) {
+	if address == "" {
+		return func() error { return nil }, nil
+	}
 	listener, err := net.Listen("tcp", address)
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("--http: %w; give each process an address of its own", err)
 	}
+	ready := func(w http.ResponseWriter, _ *http.Request) {
+		s, ready := status()
+		w.Header().Set("Content-Type", "application/json")
+		if !ready {
+			w.WriteHeader(http.StatusServiceUnavailable)
+		}
+		json.NewEncoder(w).Encode(s)
+	}
+	metrics := prometheus.NewRegistry()
+	metrics.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	metrics.MustRegister(collect)
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
-	mux.HandleFunc("GET /readyz", m.ready)
-	mux.HandleFunc("GET /{$}", m.ready)
-	mux.Handle("GET /metrics", promhttp.HandlerFor(m.metrics(), promhttp.HandlerOpts{}))
+	mux.HandleFunc("GET /readyz", ready)
+	mux.HandleFunc("GET /{$}", ready)
+	mux.Handle("GET /metrics", promhttp.HandlerFor(metrics, promhttp.HandlerOpts{}))
 	server := &http.Server{Handler: mux, ReadTimeout: 10 * time.Second, WriteTimeout: 10 * time.Second}
 	go server.Serve(listener) // exits when stop is called
-	m.Log.Info("serving /healthz, /readyz and /metrics", "address", listener.Addr().String())
+	log.Info("serving /healthz, /readyz and /metrics", "address", listener.Addr().String())
 	return server.Close, nil
 }
 
-func (m *Monitor) ready(w http.ResponseWriter, _ *http.Request) {
+func (m *Monitor) ready() (Status, bool) {
 	s := m.Status()
 	s.StuckStores = m.stuck()
-	w.Header().Set("Content-Type", "application/json")
-	if !s.Ready {
-		w.WriteHeader(http.StatusServiceUnavailable)
-	}
-	json.NewEncoder(w).Encode(s)
-}
-
-func (m *Monitor) metrics() *prometheus.Registry {
-	r := prometheus.NewRegistry()
-	r.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	r.MustRegister(prometheus.CollectorFunc(m.collect))
-	return r
+	return s, s.Ready
 }
 
 func (m *Monitor) collect(out chan<- prometheus.Metric) {

@@ -179,13 +179,11 @@ func (m *Monitor) Status() Status {
 
 // Run calls work. Meanwhile it logs changes and progress, and serves HTTP if there is an address.
 func (m *Monitor) Run(ctx context.Context, address string, work func(context.Context) error) error {
-	if address != "" {
-		stop, err := m.serve(address)
-		if err != nil {
-			return fmt.Errorf("--http: %w; give each process an address of its own", err)
-		}
-		defer stop()
+	stop, err := Serve(address, m.Log, m.collect, m.ready)
+	if err != nil {
+		return err
 	}
+	defer stop()
 	done := make(chan error, 1)
 	go func() { done <- work(ctx) }()
 	tick := time.NewTicker(lookEvery)

@@ -74,26 +74,55 @@ func backupEvent(position uint64, value []byte) (e api.BackupEvent, stream uint6
 type BackupState struct {
 	Position, Applied uint64
 	History           api.History
+	Changes           bool // only the changed keys were read
 }
 
 // BackupKeys calls fn, in key order, with every key that belongs in a backup and its unsealed value. Both
 // arguments are valid only during the call.
-func (f *FSM) BackupKeys(fn func(key, value []byte) error) (at BackupState, err error) {
+func (f *FSM) BackupKeys(fn func(key, value []byte) error) (BackupState, error) {
+	return f.BackupKeysSince("", fn)
+}
+
+// BackupKeysSince is like BackupKeys, but reads only the keys that have changed since the History, if it knows them.
+// Their values then have the form of api.KeyChange.
+func (f *FSM) BackupKeysSince(since api.History, fn func(key, value []byte) error) (at BackupState, err error) {
+	if since != "" {
+		f.backedUp.Store(true)
+	}
 	err = f.read(func(v *readTx) error {
 		if err := v.checkNotRestoring(); err != nil {
 			return err
 		}
-		at = BackupState{v.st.position, v.st.applied, v.history()}
-		return v.scan("", "", func(key string, sealed []byte) (bool, error) {
+		changed, known := v.st.changedKeys(since)
+		at = BackupState{v.st.position, v.st.applied, v.history(), known}
+		visit := func(key string, sealed []byte) (more bool, err error) {
 			if omitted := familyOf(key).omitted; omitted != nil && omitted(key) {
 				return true, nil
+			} else if sealed == nil {
+				return true, fn([]byte(key), nil)
 			}
 			value, err := unseal([]byte(key), sealed)
 			if err != nil {
 				return false, fmt.Errorf("back up the key %q: %w", key, err)
 			}
+			if known {
+				value = api.KeyChange(value)
+			}
 			return true, fn([]byte(key), value)
-		})
+		}
+		if !known {
+			return v.scan("", "", visit)
+		}
+		for _, key := range changed {
+			sealed, err := v.sealed(key)
+			if err == nil {
+				_, err = visit(key, sealed)
+			}
+			if err != nil {
+				return err
+			}
+		}
+		return nil
 	})
 	return at, err
 }

@@ -93,6 +93,7 @@ type FSM struct {
 	pending       atomic.Uint64  // bytes in the active memtable
 	held          atomic.Uint64  // bytes in the frozen memtable
 	restoring     atomic.Int32   // caches whether a restore is in progress; see restore.go
+	backedUp      atomic.Bool    // a backup has asked for changed keys; see keylog.go
 
 	sweep sweep // progress of scavenging and expiry
 

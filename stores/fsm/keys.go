@@ -250,7 +250,7 @@ func (a *applier) putKey(key string, value []byte) error {
 	}
 	key = strings.Clone(key)
 	sealed := seal([]byte(key), append(make([]byte, 0, len(value)+4), value...))
-	a.st.keySum += keyHash(sealed) - keyHash(old)
+	a.logKey(key, keyHash(sealed)-keyHash(old))
 	a.o.put(key, sealed)
 	return nil
 }
@@ -271,7 +271,7 @@ func (a *applier) dropKey(key string) (was bool, err error) {
 // dropKnownKey deletes a key that is known to exist with the value sealed. It retains the string key.
 func (a *applier) dropKnownKey(key string, sealed []byte) {
 	a.st.keys--
-	a.st.keySum -= keyHash(sealed)
+	a.logKey(key, -keyHash(sealed))
 	if key[0] == keyStream {
 		a.st.trimmed--
 	}

@@ -55,6 +55,8 @@ type state struct {
 	trimmed       uint64 // number of streams that have a streamState; if 0, no event is hidden
 	gone          Gone   // stored under its own key; see scrub.go
 	keySum        uint64 // stored under its own key, and read only when the file is opened; see history.go
+
+	keyLog *keyChange // not stored; nil if no key has changed since the file was opened
 }
 
 const stateSize = 7*8 + 4

@@ -60,7 +60,7 @@ func (s *reader) BackupKeys(ctx context.Context, r api.BackupKeysRequest) (*api.
 		if err := s.Catchup(ctx, r.ReadOptions); err != nil {
 			return nil, err
 		}
-		res, err := s.newKeySet()
+		res, err := s.newKeySet(r.Since)
 		if err != nil {
 			return nil, s.APIError(err)
 		}
@@ -88,8 +88,8 @@ func (s *reader) BackupKeys(ctx context.Context, r api.BackupKeysRequest) (*api.
 	return &res, nil
 }
 
-// newKeySet writes all keys of the present state to a file, unless they fit on one page.
-func (s *reader) newKeySet() (res *api.BackupKeysResponse, err error) {
+// newKeySet writes the keys of the present state to a file, unless they fit on one page.
+func (s *reader) newKeySet(since api.History) (res *api.BackupKeysResponse, err error) {
 	set := &keySet{}
 	defer func() {
 		if err != nil {
@@ -112,7 +112,7 @@ func (s *reader) newKeySet() (res *api.BackupKeysResponse, err error) {
 		}
 		return set.add(s.cfg.Dir, page)
 	}
-	at, err := s.Machine.BackupKeys(func(key, value []byte) error {
+	at, err := s.Machine.BackupKeysSince(since, func(key, value []byte) error {
 		if b.Count() > 0 && b.Len()+len(key)+len(value) > backupPage {
 			if err := flush(); err != nil {
 				return err
@@ -134,7 +134,7 @@ func (s *reader) newKeySet() (res *api.BackupKeysResponse, err error) {
 	set.head = api.BackupKeysResponse{
 		Reply: api.Reply{Type: api.TypeBackupKeys}, Store: s.Name(), Incarnation: s.spec.Incarnation,
 		Pages: max(len(set.ends), min(len(first), 1)), Keys: keys,
-		Position: at.Position, Applied: at.Applied, History: at.History,
+		Position: at.Position, Applied: at.Applied, History: at.History, Changes: at.Changes,
 		Time: moment().UTC().Truncate(time.Microsecond),
 	}
 	if len(set.ends) > 0 {

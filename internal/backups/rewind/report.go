@@ -24,6 +24,9 @@ type Report struct {
 	Parted   bool     `json:"parted,omitempty"`   // the event after Position has the same time
 }
 
+// IsExact reports whether the events and streams are known to be as they were at the point.
+func (r *Report) IsExact() bool { return len(r.Undone)+len(r.Lost) == 0 && r.Misdated == 0 }
+
 // Change is what has happened to a stream between two files.
 type Change struct {
 	Stream string `json:"stream"`

@@ -8,6 +8,7 @@
 package rewind
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -17,6 +18,9 @@ import (
 	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/internal/base/shell"
 )
+
+// ErrNoEvent matches the error of To for a time before the store's first event, if no file is that old.
+var ErrNoEvent = errors.New("the backup has no event")
 
 // Point is the point to restore to: a time, or the moment right after the event at a position.
 type Point struct {
@@ -136,8 +140,8 @@ func (r *rewinder) readEvents() error {
 		}
 	}
 	if report.Position == 0 && len(r.before) == 0 {
-		return fmt.Errorf("the backup has no event up to %s: it begins at %s; "+
-			"the time refers to when the store accepted an event", Stamp(r.point.Time), Stamp(first))
+		return fmt.Errorf("%w up to %s: it begins at %s; "+
+			"the time refers to when the store accepted an event", ErrNoEvent, Stamp(r.point.Time), Stamp(first))
 	}
 	return nil
 }

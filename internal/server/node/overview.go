@@ -27,8 +27,8 @@ func (n *Node) startOverview() error {
 		Records: n.records, Record: n.config.Load().Record, Version: n.config.Load().Version,
 		OwedDrops: (&owedErasures{node: n}).all,
 		Followers: n.Followers, Backups: n.config.Load().Backups, Count: n.config.Load().Count,
-		Changed: n.config.Load().Changed,
-		Asleep:  n.stores.Asleep, Awake: n.awake, Closed: n.closed, Lost: n.directory.IsLost,
+		Changed: n.config.Load().Changed, BackupJobs: n.config.Load().BackupJobs.All,
+		Asleep: n.stores.Asleep, Awake: n.awake, Closed: n.closed, Lost: n.directory.IsLost,
 		Short: n.isShort, Turns: raftnode.Turns,
 		Holdings: func() (overview.Holdings, uint64) {
 			// Read first, so that the holdings are at least as new as the position.

@@ -3,6 +3,7 @@ package overview
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -28,6 +29,44 @@ func (s *Situation) backups(add adder, measured func(*Problem, float64)) {
 			"and one is expected every %s: check the backup job; see docs/backup.md#know-when-it-fails",
 			worst.Store, worst.Since.UTC().Format(time.DateTime), worst.Every())
 		measured(add(api.AlertBackup, "", late, text, ""), worst.Intervals(s.Now))
+	}
+}
+
+// backupJobs finds the continuous backups that have stopped, lack a store's writes, or cannot look after their objects.
+func (s *Situation) backupJobs(add adder, measured func(*Problem, float64)) {
+	for _, j := range s.Watched.BackupJobs {
+		intervals := func(since time.Time) float64 {
+			if j.EveryMS == 0 || since.IsZero() {
+				return 0
+			}
+			return float64(s.Now.Sub(since).Milliseconds()) / float64(j.EveryMS)
+		}
+		isLate := func(since time.Time) bool { return intervals(since) >= s.Limits[api.AlertBackup] }
+		var stores []string
+		since, what, advice := j.Covered, "lacks the writes", "check its process, or retire it with "+
+			"quorate backup --all DESTINATION --retire"
+		for _, store := range slices.Sorted(maps.Keys(j.Behind)) {
+			if at := j.Behind[store]; isLate(at) && !isLate(j.Covered) {
+				if stores = append(stores, store); at.Before(since) {
+					since, what, advice = at, "lacks the writes of store "+store, "check its log"
+				}
+			}
+		}
+		if !isLate(since) {
+			since, what, advice = j.Failing, "has not verified and pruned its objects", "check its log"
+			if j.Covered.IsZero() {
+				what = "has not been able to begin"
+			}
+		}
+		if !isLate(since) {
+			continue
+		}
+		if j.Trouble != "" {
+			advice += "; its last error: " + j.Trouble
+		}
+		text := fmt.Sprintf("the continuous backup to %s %s since %s UTC: %s",
+			j.Destination, what, since.UTC().Format(time.DateTime), advice)
+		measured(add(api.AlertBackup, j.Destination, stores, text, ""), intervals(since))
 	}
 }
 

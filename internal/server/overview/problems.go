@@ -46,10 +46,11 @@ type Watched struct {
 	Passing time.Duration  // see passes
 	Moved   map[string]int // by store: changes of leader within migrationWithin, if any
 
-	Backups   []api.BackupStatus
-	Followers []api.Follower
-	OwedDrops []UnackedErasure // by followers of patterns, which no store reports
-	Risks     []api.ZoneRisk
+	Backups    []api.BackupStatus
+	BackupJobs []api.BackupJob
+	Followers  []api.Follower
+	OwedDrops  []UnackedErasure // by followers of patterns, which no store reports
+	Risks      []api.ZoneRisk
 }
 
 // Problem is something that is wrong. It becomes an alert if it lasts long enough.
@@ -107,6 +108,7 @@ func (s *Situation) Problems() (all []Problem) {
 	if s.Watched != nil {
 		s.watched(add, measured)
 		s.backups(add, measured)
+		s.backupJobs(add, measured)
 		s.zones(add)
 		s.unackedErasures(add)
 		s.silentFollowers(add)

@@ -52,6 +52,7 @@ type Config struct {
 	OwedDrops    func() []UnackedErasure         // see Watched; may be nil
 	Followers    func() []api.Follower           // of patterns; may be nil
 	Backups      func() []api.BackupStatus       // the backup status of each store that has a backup; may be nil
+	BackupJobs   func() ([]api.BackupJob, error) // the continuous backups; may be nil
 	Ask          func(ctx context.Context, serverID, what string, question []byte) ([]byte, error)
 	Publish      func(subject []string, event any)     // subject has the tokens after the prefix
 	Move         func(context.Context, api.Move) error // moves a leadership, if the target lags little

@@ -335,6 +335,9 @@ func (s *Service) watched() *Watched {
 	if s.cfg.Backups != nil {
 		w.Backups = s.cfg.Backups()
 	}
+	if s.cfg.BackupJobs != nil {
+		w.BackupJobs, _ = s.cfg.BackupJobs() // an unreadable state is reported as a damaged replica
+	}
 	return w
 }
 

@@ -1,0 +1,159 @@
+package configsvc
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/stores/replica"
+)
+
+// Catalogue gives a backup the users, followers and settings, and takes records back from a restore.
+type Catalogue struct{ s *Service }
+
+// Read returns a page of the users and followers that have changed. It ends before it exceeds the given bytes.
+func (x Catalogue) Read(ctx context.Context, r api.CatalogueRequest, bytes int) (*api.CatalogueResponse, *api.Error) {
+	s := x.s
+	page, err := s.store.Load().ReadAll(ctx,
+		api.ReadAllRequest{ReadOptions: r.ReadOptions, After: &r.After, Limit: scanPage})
+	if err == nil && len(page.Events) == 0 {
+		err = s.store.Load().Beyond(ctx, r.After)
+	} else if err == nil {
+		err = s.awaitPosition(ctx, page.Next)
+	}
+	if err != nil {
+		return nil, err
+	}
+	users, roster := s.Users(), s.Roster()
+	res := &api.CatalogueResponse{
+		Reply: api.Reply{Type: api.TypeCatalogue}, Next: max(r.After, page.Next), End: page.End,
+		Users: []api.CataloguedUser{}, Followers: []api.CataloguedFollower{},
+		Settings: api.CataloguedSettings{
+			ClusterSettings: roster.Settings, Replicas: roster.Replicas,
+			Required: users.Required, NameUsers: users.NameUsers,
+		},
+	}
+	seen := make(map[string]bool)
+	for i, e := range page.Events {
+		if seen[e.Stream] || AboutAStore(e.Stream) {
+			continue
+		}
+		seen[e.Stream] = true
+		var more api.CatalogueResponse
+		if name, ok := strings.CutPrefix(e.Stream, userStream); ok {
+			more.Users = []api.CataloguedUser{{Name: name, Record: users.Named(name).catalogued()}}
+		} else if id, ok := strings.CutPrefix(e.Stream, followerStream); ok {
+			more.Followers = []api.CataloguedFollower{{ID: id, Record: x.follower(id)}}
+		}
+		size, _ := api.Marshal(&more) // its parts were decoded from JSON
+		if bytes -= len(size); bytes < settingsBytes && i > 0 {
+			res.Next, res.End = e.Position-1, false
+			break
+		}
+		res.Users, res.Followers = append(res.Users, more.Users...), append(res.Followers, more.Followers...)
+	}
+	return res, nil
+}
+
+// settingsBytes bounds the size of an api.CatalogueResponse without users and followers.
+const settingsBytes = 4 << 10
+
+func (u *User) catalogued() *api.UserPutRequest {
+	if u == nil {
+		return nil
+	}
+	return &api.UserPutRequest{
+		Keys: u.Keys, Tokens: u.Tokens, Certificates: u.Certificates, Grants: u.Grants, Signer: u.Signer,
+	}
+}
+
+func (x Catalogue) follower(id string) *api.FollowerRecord {
+	x.s.mu.Lock()
+	defer x.s.mu.Unlock()
+	r := x.s.state.followers[id]
+	if r == nil {
+		return nil
+	}
+	return &api.FollowerRecord{Name: r.Name, User: r.User, FollowerSpec: r.FollowerSpec, Reach: r.Reach}
+}
+
+// Restore writes the records. This node must lead the config store.
+func (x Catalogue) Restore(ctx context.Context, r api.ConfigRestoreRequest) (*api.ConfigRestoreResponse, *api.Error) {
+	res := &api.ConfigRestoreResponse{Reply: api.Reply{Type: api.TypeConfigRestore}}
+	if err := x.s.Catchup(ctx, api.ReadOptions{}); err != nil {
+		return nil, err
+	}
+	for _, e := range r.Ended {
+		if err := x.restoreEnded(e); errors.Is(err, api.ErrWrongVersion) {
+			res.Skipped = append(res.Skipped, e.Store)
+		} else if err != nil {
+			return nil, err
+		}
+	}
+	for _, f := range r.Followers {
+		if err := x.restoreFollower(ctx, f); err != nil {
+			return nil, err
+		}
+	}
+	return res, x.s.Catchup(ctx, api.ReadOptions{})
+}
+
+// restoreEnded creates and deletes the store in one transaction, so that no node ever opens it.
+func (x Catalogue) restoreEnded(e api.EndedStore) *api.Error {
+	var lives []change
+	if e.Erased > 0 {
+		lives = append(lives, change{Incarnation: e.Erased, Erased: e.Erased})
+	}
+	if e.Incarnation > e.Erased {
+		lives = append(lives, change{Incarnation: e.Incarnation})
+	}
+	a := &replica.Append{Stream: e.Store, Expected: api.ExpectNoStream}
+	for _, deleted := range lives {
+		at := &e.Time
+		if deleted.Erased > 0 {
+			at = &e.ErasedAt
+		}
+		add := func(typ string, c change) {
+			c.More = 2*len(lives) - 1 - len(a.Events)
+			data, _ := json.Marshal(c) // it has only numbers
+			a.Events = append(a.Events, api.NewEvent{Type: typ, Data: data, Time: at})
+		}
+		add(eventCreated, change{Incarnation: deleted.Incarnation})
+		add(eventDeleted, deleted)
+	}
+	_, err := x.s.store.Load().Append(a)
+	return err
+}
+
+// restoreFollower registers a follower that owes every erasure of a store. Its acknowledgements are in no backup, since
+// its destination may have gone back too.
+func (x Catalogue) restoreFollower(ctx context.Context, f api.FollowerRecord) *api.Error {
+	followers := x.s.Followers
+	followers.turn.Lock()
+	defer followers.turn.Unlock()
+	next := &followerRecord{
+		Name: f.Name, User: f.User, FollowerSpec: f.FollowerSpec, Reach: slices.Clone(f.Reach), Created: time.Now().UTC(),
+	}
+	x.s.mu.Lock()
+	old, count := x.s.state.followers[next.id()], len(x.s.state.followers)
+	x.s.mu.Unlock()
+	switch {
+	case old != nil: // it has run during the restore
+		next = new(*old)
+		next.From = 0
+	case count >= api.MaxFollowers:
+		return api.ErrTooLarge.With("the cluster has %d followers of patterns, and no more are possible; "+
+			"retire some with quorate follower delete", count)
+	case f.Dropped:
+		next.DroppedSince = next.Created
+	}
+	if reflect.DeepEqual(old, next) {
+		return nil
+	}
+	return followers.write(ctx, eventFollowerChanged, next)
+}

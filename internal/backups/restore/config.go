@@ -1,0 +1,215 @@
+package restore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/backups/archive"
+	"github.com/quorate/quorate/internal/backups/bucket"
+)
+
+// This file restores what a cluster has beside its stores.
+
+// target is what the cluster had when the restore began.
+type target struct {
+	names    map[string][]*archive.Life
+	settings api.CataloguedSettings
+	// These have nil for what was removed.
+	users     map[string]*api.UserPutRequest
+	followers map[string]*api.FollowerRecord
+}
+
+// hasEnded reports whether the backup's store was restored here and has since been erased, or deleted unless it is
+// asked for by name. Repeating a restore must not bring it back.
+func (t *target) hasEnded(h *client.BackupHeader, byName bool) bool {
+	lives := t.names[h.Store]
+	if len(lives) == 0 {
+		return false
+	}
+	last := lives[len(lives)-1]
+	return last.Incarnation > h.Incarnation && (!last.Erased.IsZero() || !last.Deleted.IsZero() && !byName)
+}
+
+// ask runs a request about the configuration.
+func ask[Q, A any](ctx context.Context, c *Cluster, send func(context.Context, Q) (A, error), q Q) (A, error) {
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+	defer cancel()
+	return send(ctx, q)
+}
+
+// Reachable returns an error unless the user may restore a whole cluster through the client.
+func Reachable(ctx context.Context, cl *client.Client) error {
+	_, err := cl.RestoreConfig(ctx, api.ConfigRestoreRequest{})
+	if errors.Is(err, api.ErrForbidden) {
+		return api.ErrForbidden.With("restoring a whole cluster needs the role cluster-admin, or the key of --admin")
+	}
+	return err
+}
+
+// inspect refuses a cluster that is in use for something else.
+func (c *Cluster) inspect(ctx context.Context) error {
+	s, t, survey := c.Source, &c.target, archive.Survey{Client: c.Client, Timeout: c.Timeout}
+	now, err := survey.Begin(ctx)
+	if err != nil {
+		return err
+	}
+	has := archive.NewCatalogue(survey.Who.Cluster)
+	if _, _, err := survey.Update(ctx, has, now); err != nil {
+		return err
+	}
+	const byItself = "restore a single store with quorate restore STORE SOURCE"
+	if t.names = has.ByName(); s.Catalogue != nil && s.Catalogue.Cluster == has.Cluster {
+		return errors.New("this is the cluster that was backed up, and --all needs a new one; " + byItself)
+	}
+	records, err := ask(ctx, c, func(ctx context.Context, _ struct{}) ([]api.StoreRecord, error) {
+		return c.Client.Stores(ctx)
+	}, struct{}{})
+	if err != nil {
+		return err
+	}
+	if len(records) > 0 && !slices.ContainsFunc(records, s.hasOriginOf) {
+		return fmt.Errorf("the cluster has stores that are not from this backup, such as %s, and --all needs an empty "+
+			"one; check --server, or %s", records[0].Store, byItself)
+	}
+	t.users, t.followers = make(map[string]*api.UserPutRequest), make(map[string]*api.FollowerRecord)
+	for page := new(api.CatalogueResponse); !page.End; {
+		if page, err = ask(ctx, c, c.Client.Catalogue, api.CatalogueRequest{After: page.Next}); err != nil {
+			return err
+		}
+		for _, u := range page.Users {
+			t.users[u.Name] = u.Record
+		}
+		for _, f := range page.Followers {
+			t.followers[f.ID] = f.Record
+		}
+		t.settings = page.Settings
+	}
+	if s.Config.Settings.Required && !t.settings.Required {
+		c.Warn("this cluster admits clients without a user until the restore ends; one that is formed with --admin does not")
+	}
+	return nil
+}
+
+// hasOriginOf reports whether the store was created to restore one that the backup knows.
+func (s *Source) hasOriginOf(r api.StoreRecord) bool {
+	return slices.ContainsFunc(r.SameAs, func(same api.SameAs) bool {
+		return s.Catalogue == nil || s.Catalogue.Lives[archive.Key{Store: r.Store, Incarnation: same.Incarnation}] != nil
+	})
+}
+
+// restoreSettings sets those that are still at their defaults.
+func (c *Cluster) restoreSettings(ctx context.Context) error {
+	want, has := c.Source.Config.Settings, c.target.settings
+	var changes []api.ClusterSetRequest
+	if want.Replicas > 0 && has.Replicas == 0 {
+		changes = append(changes, api.ClusterSetRequest{Replicas: want.Replicas})
+	}
+	if want.Balance != "" && has.Balance == "" {
+		changes = append(changes, api.ClusterSetRequest{Balance: want.Balance})
+	}
+	if want.BalanceAfterMS > 0 && has.BalanceAfterMS == 0 {
+		changes = append(changes, api.ClusterSetRequest{BalanceAfterMS: want.BalanceAfterMS})
+	}
+	if len(want.Thresholds) > 0 && len(has.Thresholds) == 0 {
+		changes = append(changes, api.ClusterSetRequest{Thresholds: want.Thresholds})
+	}
+	for _, change := range changes {
+		if _, err := ask(ctx, c, c.Client.SetCluster, change); errors.Is(err, api.ErrBadRequest) {
+			refusal, _ := errors.AsType[*api.Error](err)
+			c.Warn("a setting does not fit this cluster, and keeps its default: %s", refusal.Description)
+		} else if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// restoreEnded records the stores that were deleted or erased, so that followers learn of them, and proofs remain.
+func (c *Cluster) restoreEnded(ctx context.Context) error {
+	s, at := c.Source, c.Source.request.at()
+	var all []api.EndedStore
+	for _, name := range slices.Sorted(maps.Keys(s.names)) {
+		if !s.request.wants(name) || c.target.names[name] != nil {
+			continue
+		}
+		e := api.EndedStore{Store: name}
+		live, _ := s.lifeOf(name)
+		for _, l := range s.names[name] {
+			if !l.Erased.IsZero() {
+				e.Erased, e.ErasedAt = l.Incarnation, l.Erased
+			}
+			// A store that exists may continue a deleted one, whose incarnation its clients still know.
+			if !l.Erased.IsZero() || live == nil && !l.Deleted.IsZero() && (at.IsZero() || !l.Deleted.After(at)) {
+				e.Incarnation, e.Time = l.Incarnation, l.Deleted
+			}
+		}
+		if e.Incarnation > 0 {
+			all = append(all, e)
+		}
+	}
+	for some := range slices.Chunk(all, api.MaxStoreChanges/4) {
+		if _, err := ask(ctx, c, c.Client.RestoreConfig, api.ConfigRestoreRequest{Ended: some}); err != nil {
+			return fmt.Errorf("record the deleted and erased stores: %w", err)
+		}
+	}
+	return nil
+}
+
+func (c *Cluster) restoreFollowers(ctx context.Context) error {
+	var all []api.FollowerRecord
+	for _, id := range slices.Sorted(maps.Keys(c.Source.Config.Followers)) {
+		if has, known := c.target.followers[id]; has != nil || !known {
+			all = append(all, *c.Source.Config.Followers[id])
+		}
+	}
+	for some := range slices.Chunk(all, api.MaxStoreChanges/4) {
+		if _, err := ask(ctx, c, c.Client.RestoreConfig, api.ConfigRestoreRequest{Followers: some}); err != nil {
+			return fmt.Errorf("register the followers of patterns: %w", err)
+		}
+	}
+	return nil
+}
+
+func (c *Cluster) restoreUsers(ctx context.Context) error {
+	config := &c.Source.Config
+	err := bucket.Each(ctx, slices.Sorted(maps.Keys(config.Users)), storeWorkers, func(name string) error {
+		has, known := c.target.users[name]
+		var err error
+		if !known {
+			_, err = ask(ctx, c, func(ctx context.Context, r api.UserPutRequest) (*api.UserResponse, error) {
+				return c.Client.PutUser(ctx, name, r)
+			}, *config.Users[name])
+		}
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if known && !reflect.DeepEqual(has, config.Users[name]) {
+			c.Warn("user %s stays as this cluster has it, which differs from the backup", name)
+		}
+		if refusal, _ := errors.AsType[*api.Error](err); errors.Is(err, api.ErrBadRequest) {
+			c.result.Failed, err = append(c.result.Failed, Failure{User: name, Reason: refusal.Description}), nil
+			c.result.Users--
+		}
+		return err
+	})
+	if err != nil || config.Time.IsZero() {
+		return err
+	}
+	want, has := config.Settings, c.target.settings
+	if (has.Required || !want.Required) && (want.NameUsers || !has.NameUsers) {
+		return nil
+	}
+	// A restore never lets in more clients than the cluster did.
+	_, err = ask(ctx, c, c.Client.SetAuth,
+		api.AuthRequest{Required: new(want.Required || has.Required), NameUsers: &want.NameUsers})
+	if errors.Is(err, api.ErrBadRequest) {
+		return errors.New("everything is restored, but THE CLUSTER ADMITS CLIENTS WITHOUT A USER, since the backup has no " +
+			"cluster admin; restart the nodes with --admin, and run quorate auth require")
+	}
+	return err
+}

@@ -1,0 +1,185 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/backups/restore"
+	"github.com/quorate/quorate/internal/backups/rewind"
+	"github.com/quorate/quorate/internal/base/english"
+)
+
+// restoreAll restores a whole cluster, or checks its backup.
+func (c *restoreCmd) restoreAll(e *env, point *rewind.Point) error {
+	request := restore.Request{Stores: c.Stores, Point: point, Config: true}
+	for _, pattern := range c.Stores {
+		if err := api.CheckPattern(pattern); err != nil {
+			return usagef("--stores: %s", err.Description)
+		}
+	}
+	if len(c.Stores) == 0 {
+		request.Stores = []string{"*"}
+	}
+	var cl *client.Client
+	if !c.Check { // before the download, which may be long
+		connected, done, err := c.connect(e)
+		if err != nil {
+			return err
+		}
+		defer done()
+		ctx, cancel := context.WithTimeout(e.ctx, c.Timeout)
+		defer cancel()
+		if err := restore.Reachable(ctx, connected); err != nil {
+			return err
+		}
+		cl = connected
+	}
+	source, err := c.openSource(e, c.All, request)
+	if err != nil {
+		return err
+	}
+	defer source.Close()
+	if err := c.checkSource(source); err != nil {
+		return err
+	}
+	show := newShown(e, c.Quiet)
+	r := &restore.Cluster{Source: source, Client: cl, Timeout: c.Timeout, NoVerify: c.NoVerify}
+	r.Progress = func(r *restore.Result) {
+		show.tell(func() string {
+			return fmt.Sprintf("%d of %s done, with %s", r.Restored+len(r.Failed), english.Count(r.Stores, "store"),
+				english.Count(r.Events, "event"))
+		})
+	}
+	r.Warn = func(format string, args ...any) {
+		show.end()
+		fmt.Fprintf(e.stderr, "quorate: "+format+"\n", args...)
+	}
+	warnOfSource(source, r.Warn)
+	result, err := r.Run(e.ctx)
+	if show.end(); err != nil && result.Restored > 0 && !c.Check {
+		return remarkf(err, "%d of %s restored; run it again to resume", result.Restored, english.Are(result.Stores, "store"))
+	} else if err != nil {
+		return err
+	}
+	if err := c.print(e, result, func(w *tabwriter.Writer) { c.printResult(w, result) }); err != nil {
+		return err
+	}
+	return result.Err()
+}
+
+func (c *restoreCmd) checkSource(s *restore.Source) error {
+	if !s.Earliest.IsZero() {
+		return usagef("--up-to: the backup has the whole cluster from %s on", rewind.Stamp(s.Earliest))
+	}
+	for _, pattern := range c.Stores {
+		if !slices.ContainsFunc(s.Stores, func(st *restore.Store) bool { return api.MatchStore(pattern, st.Name) }) &&
+			!slices.ContainsFunc(s.LeftOut, func(l restore.LeftOut) bool { return api.MatchStore(pattern, l.Store) }) {
+			return usagef("--stores: the backup has no store %s", pattern)
+		}
+	}
+	return nil
+}
+
+// warnOfSource says what the backup cannot know.
+func warnOfSource(s *restore.Source, warn func(format string, args ...any)) {
+	switch {
+	case s.Catalogue == nil:
+		warn("warning: the backup has no catalogue, as those of 0.4.0 do not; it has no users or settings, and every " +
+			"store that has a folder comes back, even if it was deleted or erased; select them with --stores")
+	case s.Config.Time.IsZero():
+		warn("warning: the backup has no users, settings or followers of patterns, since it could not read them")
+	case len(s.Outdated) > 0:
+		warn("warning: users come back as they were at that time, and these were changed or removed later: %s",
+			someOf(s.Outdated))
+	}
+}
+
+// mostListed is how many names a line of the result has.
+const mostListed = 20
+
+func someOf(names []string) string {
+	text := strings.Join(names[:min(len(names), mostListed)], ", ")
+	if len(names) > mostListed {
+		text += fmt.Sprintf(" and %d more, which --json lists", len(names)-mostListed)
+	}
+	return text
+}
+
+func (c *restoreCmd) printResult(w io.Writer, r *restore.Result) {
+	stamp := func(t time.Time) string { return rewind.Stamp(t.Truncate(time.Millisecond)) }
+	verb := "Restored"
+	if c.Check {
+		verb = "A restore would bring back"
+	}
+	fmt.Fprintf(w, "%s %d of %s, with %s.\n", verb, r.Restored, english.Count(r.Stores, "store"), english.Count(r.Events, "event"))
+	if r.Before > 0 {
+		fmt.Fprintf(w, "%s restored by an earlier run, and not touched.\n", english.Were(r.Before, "store"))
+	}
+	if !r.UsersOf.IsZero() {
+		fmt.Fprintf(w, "%s %s, %s of patterns and the settings, as of %s.\n",
+			verb, english.Count(r.Users, "user"), english.Count(r.Followers, "follower"), stamp(r.UsersOf))
+	}
+	leftOut := map[string][]string{}
+	for _, l := range r.LeftOut {
+		leftOut[l.Reason] = append(leftOut[l.Reason], l.Store)
+	}
+	for _, reason := range slices.Sorted(maps.Keys(leftOut)) {
+		fmt.Fprintf(w, "Left out, as %s: %s.\n", reason, someOf(leftOut[reason]))
+	}
+	if len(r.Inexact) > 0 {
+		fmt.Fprintf(w, "NOT EXACT: deletes or metadata from around that time are undone, or events are missing, in %s. "+
+			"The restore of one store with --check shows which.\n", someOf(r.Inexact))
+	}
+	printTrouble(w, r)
+	if !c.Check && r.Restored > r.Before {
+		fmt.Fprintln(w, "Views and feeds that had read beyond the recovery point stop, and say how to rebuild them. "+
+			"Consumers continue where the backup has them, and are not told of lost events.")
+		fmt.Fprintln(w, "Back this cluster up to a new folder or prefix. Nothing prunes the old one, so delete it in time.")
+	}
+	for _, store := range slices.Sorted(maps.Keys(r.Behind))[:min(len(r.Behind), mostListed)] {
+		fmt.Fprintf(w, "Store %s has its writes only up to %s.\n", store, stamp(r.Behind[store]))
+	}
+	if more := len(r.Behind) - mostListed; more > 0 {
+		fmt.Fprintf(w, "So have %d more, which --json lists.\n", more)
+	}
+	switch except := len(r.Behind)+len(r.Failed) > 0; {
+	case r.RecoveryPoint.IsZero():
+		fmt.Fprintln(w, "Recovery point: unknown.")
+	case except:
+		fmt.Fprintf(w, "Recovery point of the other stores: %s.\n", stamp(r.RecoveryPoint))
+	default:
+		fmt.Fprintf(w, "Recovery point: %s.\n", stamp(r.RecoveryPoint))
+	}
+}
+
+func printTrouble(w io.Writer, r *restore.Result) {
+	for _, d := range r.Damage[:min(len(r.Damage), mostListed)] {
+		affects := "It affects no store that is restored."
+		if len(d.Stores) > 0 {
+			affects = "It affects " + someOf(d.Stores) + "."
+		}
+		if d.Unknown {
+			affects = "It may have had writes or erasures of any store."
+		}
+		fmt.Fprintf(w, "DAMAGE: %s: %s. %s\n", d.Object, d.Reason, affects)
+	}
+	for _, f := range r.Failed[:min(len(r.Failed), mostListed)] {
+		what := "store " + f.Store
+		if f.User != "" {
+			what = "user " + f.User
+		}
+		fmt.Fprintf(w, "NOT RESTORED: %s: %s\n", what, f.Reason)
+	}
+	if len(r.Damage) > mostListed || len(r.Failed) > mostListed {
+		fmt.Fprintf(w, "%s and %s in all, which --json lists.\n",
+			english.Count(len(r.Damage), "damaged object"), english.Count(len(r.Failed), "failure"))
+	}
+}
