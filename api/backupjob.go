@@ -38,7 +38,8 @@ func (j *BackupJob) Check() *Error {
 		return ErrBadRequest.With("destination is missing; name the bucket or the folder")
 	case len(j.Destination) > MaxDestination || len(j.Trouble) > MaxTrouble || len(j.Behind) > MaxBehindStores ||
 		len(j.Stores) > MaxUserGrants:
-		return ErrTooLarge.With("destination has at most %d bytes, trouble %d, behind %d stores, and stores %d patterns",
+		return ErrTooLarge.With("destination has at most %d bytes, trouble %d, behind %d stores, "+
+			"and stores %d patterns",
 			MaxDestination, MaxTrouble, MaxBehindStores, MaxUserGrants)
 	case j.Retire:
 	case !slices.ContainsFunc(j.Stores, IsPattern):

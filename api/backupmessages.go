@@ -36,7 +36,7 @@ type BackupKeysRequest struct {
 	ReadOptions
 	Set  string `json:"set,omitempty"`  // the Set of the first reply; if empty, the node reads the keys afresh
 	Page int    `json:"page,omitempty"` // the number of the page, from 0
-	// Since is the History of an earlier reply. It asks for only the keys that have changed since.
+	// Since is the history that an earlier reply had. It asks for only the keys that have changed since.
 	Since History `json:"since,omitempty"`
 }
 

@@ -127,7 +127,8 @@ func (c BackupChain) Extend(w io.Writer, sections []BackupSection) error {
 		return err
 	}
 	to := sections[len(sections)-1].To
-	b.summary.Moment, b.summary.Applied, b.summary.History, b.summary.KeysAt = to.Time, to.Applied, to.History, b.written
+	t := &b.summary
+	t.Moment, t.Applied, t.History, t.KeysAt = to.Time, to.Applied, to.History, b.written
 	if err := emitKeys(keys, func(page backupPage) error { return b.keys(page.data) }); err != nil {
 		return err
 	}

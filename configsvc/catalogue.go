@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"reflect"
-	"slices"
 	"strings"
 	"time"
 
@@ -137,7 +136,7 @@ func (x Catalogue) restoreFollower(ctx context.Context, f api.FollowerRecord) *a
 	followers.turn.Lock()
 	defer followers.turn.Unlock()
 	next := &followerRecord{
-		Name: f.Name, User: f.User, FollowerSpec: f.FollowerSpec, Reach: slices.Clone(f.Reach), Created: time.Now().UTC(),
+		Name: f.Name, User: f.User, FollowerSpec: f.FollowerSpec, Reach: f.Reach, Created: time.Now().UTC(),
 	}
 	x.s.mu.Lock()
 	old, count := x.s.state.followers[next.id()], len(x.s.state.followers)

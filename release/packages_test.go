@@ -121,7 +121,7 @@ func (r *trial) lifeOfAPackage(t *testing.T, with manager) {
 }
 
 func (m *machine) checkConfined() {
-	m.sh("systemd-analyze verify quorate.service; " +
+	m.sh("systemd-analyze verify quorate.service quorate-continuous-backup.service; " +
 		"systemd-analyze security --offline=true --threshold=20 /usr/lib/systemd/system/quorate.service")
 	got := m.sh(m.unit("MainPID") + "; cd /proc/$MainPID; stat -c user=%U .; cat status mountinfo")
 	says(m.t, got, "user=quorate", "NoNewPrivs:\t1", "CapBnd:\t0000000000000000", " / / ro,", " /var/lib/quorate rw,")

@@ -100,8 +100,11 @@ func (s *source) artifacts(ctx context.Context, programs []*program, packages *p
 	add("image.tar", func() ([]byte, error) { return s.imageArchive(image, linux...) })
 	add("sbom.cdx.json", func() ([]byte, error) { return s.sbom(programs) })
 	all = append(all, artifact{"rollout.sh", func() ([]byte, error) { return s.read("deploy/rollout.sh") }})
-	return append(all, artifact{"kubernetes.yaml", func() ([]byte, error) {
-		manifest, err := s.read("deploy/kubernetes.yaml")
-		return bytes.ReplaceAll(manifest, []byte("quorate:dev"), []byte(image)), err
-	}})
+	for _, name := range []string{"kubernetes.yaml", "kubernetes-backup.yaml"} {
+		all = append(all, artifact{name, func() ([]byte, error) {
+			manifest, err := s.read("deploy/" + name)
+			return bytes.ReplaceAll(manifest, []byte("quorate:dev"), []byte(image)), err
+		}})
+	}
+	return all
 }

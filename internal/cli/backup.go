@@ -83,7 +83,8 @@ func (c *backupCmd) check() error {
 	case bucket.IsS3(c.File) || bucket.IsS3(c.Continue):
 		return usagef("a bucket takes the backup of a whole cluster: quorate backup --all s3://BUCKET/PREFIX")
 	case c.All == "" && c.isContinuous(""):
-		return usagef("--follow, --keep-for, --encrypt-to and their like go with --all DIR, or --all s3://BUCKET/PREFIX")
+		return usagef("--follow, --keep-for, --encrypt-to and their like go with --all DIR, " +
+			"or --all s3://BUCKET/PREFIX")
 	case c.Keep != nil && (c.All == "" || *c.Keep < 1):
 		return usagef("--keep goes with --all DIR, and is 1 or more")
 	case c.ExpectEvery != nil && *c.ExpectEvery != 0 &&

@@ -67,12 +67,13 @@ func (f *continuousFlags) isContinuous(to string) bool {
 
 func (c *backupCmd) continuousConfig() (config continuous.Config, err error) {
 	config = continuous.Config{
-		Timeout: c.Timeout, Every: *cmp.Or(c.Every, new(10*time.Second)), KeepFor: *cmp.Or(c.KeepFor, new(time.Duration)),
-		FullEvery: *cmp.Or(c.FullEvery, new(24*time.Hour)), Expect: c.ExpectEvery,
+		Timeout: c.Timeout, Every: *cmp.Or(c.Every, new(10*time.Second)), Expect: c.ExpectEvery,
+		KeepFor: *cmp.Or(c.KeepFor, new(time.Duration)), FullEvery: *cmp.Or(c.FullEvery, new(24*time.Hour)),
 	}
 	switch {
 	case c.Keep != nil:
-		return config, usagef("--keep counts full backups in a folder; a continuous backup takes --keep-for, such as 14d")
+		return config, usagef("--keep counts full backups in a folder; a continuous backup takes --keep-for, " +
+			"such as 14d")
 	case c.Every != nil && !c.Follow:
 		return config, usagef("--every goes with --follow")
 	case config.Every < 100*time.Millisecond || config.Every > 24*time.Hour:
@@ -147,8 +148,8 @@ func (c *backupCmd) retire(e *env) error {
 			return err
 		}
 		return c.print(e, res, func(w *tabwriter.Writer) {
-			fmt.Fprintf(w, "the cluster no longer expects the backup to %s; delete its objects once you do not need them, "+
-				"since nothing prunes them\n", name)
+			fmt.Fprintf(w, "the cluster no longer expects the backup to %s; "+
+				"delete its objects once you do not need them, since nothing prunes them\n", name)
 		})
 	})
 }

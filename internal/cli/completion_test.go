@@ -37,7 +37,7 @@ func TestCompletion(t *testing.T) {
 	}{
 		{"quorate ", []string{"server", "store", "completion"}, false},
 		{"quorate st", []string{"store", "stream"}, true},
-		{"quorate store ", []string{"create", "list", "info", "update", "delete", "erase", "erased"}, true},
+		{"quorate store ", []string{"create", "list", "info", "update", "copy", "delete", "erase", "erased"}, true},
 		{"quorate store create orders --max-b", []string{"--max-bytes"}, true},
 		{"quorate --ser", []string{"--server"}, true},
 		{"quorate --server nats://n1:4222 --json store l", []string{"list"}, true},

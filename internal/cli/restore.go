@@ -90,7 +90,8 @@ func (c *restoreCmd) finish(e *env, from *restore.Opened) (err error) {
 		what["up_to"] = rewound
 	}
 	var leftOut client.LeftOut
-	o := client.RestoreOptions{Erased: from.Erased, LeftOut: func(l client.LeftOut) { leftOut, what["left_out"] = l, l }}
+	o := client.RestoreOptions{Erased: from.Erased,
+		LeftOut: func(l client.LeftOut) { leftOut, what["left_out"] = l, l }}
 	o.Subscriptions = func(restarted, kept []string) { noteSubscriptions(e, c.Store, restarted, kept) }
 	if c.Erased != "" {
 		listed, err := erasure.ReadFile(c.Erased, backup.Header.Store, c.Store)

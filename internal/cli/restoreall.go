@@ -65,7 +65,8 @@ func (c *restoreCmd) restoreAll(e *env, point *rewind.Point) error {
 	warnOfSource(source, r.Warn)
 	result, err := r.Run(e.ctx)
 	if show.end(); err != nil && result.Restored > 0 && !c.Check {
-		return remarkf(err, "%d of %s restored; run it again to resume", result.Restored, english.Are(result.Stores, "store"))
+		return remarkf(err, "%d of %s restored; run it again to resume", result.Restored,
+			english.Are(result.Stores, "store"))
 	} else if err != nil {
 		return err
 	}
@@ -119,7 +120,8 @@ func (c *restoreCmd) printResult(w io.Writer, r *restore.Result) {
 	if c.Check {
 		verb = "A restore would bring back"
 	}
-	fmt.Fprintf(w, "%s %d of %s, with %s.\n", verb, r.Restored, english.Count(r.Stores, "store"), english.Count(r.Events, "event"))
+	fmt.Fprintf(w, "%s %d of %s, with %s.\n", verb, r.Restored, english.Count(r.Stores, "store"),
+		english.Count(r.Events, "event"))
 	if r.Before > 0 {
 		fmt.Fprintf(w, "%s restored by an earlier run, and not touched.\n", english.Were(r.Before, "store"))
 	}
@@ -135,14 +137,15 @@ func (c *restoreCmd) printResult(w io.Writer, r *restore.Result) {
 		fmt.Fprintf(w, "Left out, as %s: %s.\n", reason, someOf(leftOut[reason]))
 	}
 	if len(r.Inexact) > 0 {
-		fmt.Fprintf(w, "NOT EXACT: deletes or metadata from around that time are undone, or events are missing, in %s. "+
-			"The restore of one store with --check shows which.\n", someOf(r.Inexact))
+		fmt.Fprintf(w, "NOT EXACT: deletes or metadata from around that time are undone, or events are missing, "+
+			"in %s. The restore of one store with --check shows which.\n", someOf(r.Inexact))
 	}
 	printTrouble(w, r)
 	if !c.Check && r.Restored > r.Before {
 		fmt.Fprintln(w, "Views and feeds that had read beyond the recovery point stop, and say how to rebuild them. "+
 			"Consumers continue where the backup has them, and are not told of lost events.")
-		fmt.Fprintln(w, "Back this cluster up to a new folder or prefix. Nothing prunes the old one, so delete it in time.")
+		fmt.Fprintln(w, "Back this cluster up to a new folder or prefix. Nothing prunes the old one, "+
+			"so delete it in time.")
 	}
 	for _, store := range slices.Sorted(maps.Keys(r.Behind))[:min(len(r.Behind), mostListed)] {
 		fmt.Fprintf(w, "Store %s has its writes only up to %s.\n", store, stamp(r.Behind[store]))

@@ -25,7 +25,8 @@ func (c *restoreCmd) open(e *env, point *rewind.Point) (_ *restore.Opened, done 
 	case len(c.File) == 1 && (isSource || c.From != "" && backups.IsFolder(first)):
 		return c.openStore(e, point)
 	case isSource || c.From != "":
-		return nil, nil, usagef("--from and a continuous backup take one SOURCE: the folder or the bucket of backup --all")
+		return nil, nil, usagef("--from and a continuous backup take one SOURCE: " +
+			"the folder or the bucket of backup --all")
 	}
 	for _, path := range c.File {
 		dir, _ := filepath.Abs(path) // an error surfaces when the file is opened

@@ -13,6 +13,11 @@ description: |-
 contents:
   - {src: quorate, dst: /usr/bin/quorate, file_info: {mode: 0755}}
   - {src: quorate.service, dst: /usr/lib/systemd/system/quorate.service}
+  - {src: quorate-continuous-backup.service, dst: /usr/lib/systemd/system/quorate-continuous-backup.service}
+  - src: quorate-continuous-backup.env
+    dst: /etc/quorate-continuous-backup.env
+    type: config|noreplace
+    file_info: {mode: 0600} # it has the bucket's keys
   - src: quorate.yaml
     dst: /etc/quorate.yaml
     type: config|noreplace

@@ -3,7 +3,7 @@
 set -e
 case "$1" in
 remove | 0)
-  [ ! -d /run/systemd/system ] || systemctl stop quorate.service || true
-  systemctl --no-reload disable quorate.service >/dev/null 2>&1 || true
+  [ ! -d /run/systemd/system ] || systemctl stop quorate.service quorate-continuous-backup.service || true
+  systemctl --no-reload disable quorate.service quorate-continuous-backup.service >/dev/null 2>&1 || true
   ;;
 esac

@@ -61,11 +61,12 @@ func (l *Log) Has(name string) bool {
 // State is the catalogue as of one object of the log.
 type State struct {
 	*Catalogue
-	From    Entry     // the catalogue that it begins with
-	Last    Entry     // the last object that could be read
-	Changes Changes   // those of Last, unless that is a catalogue
-	Configs []string  // the objects that make up its Config, in order
-	Damage  []*Damage // the objects between that could not be read
+	From       Entry     // the catalogue that it begins with
+	Last       Entry     // the last object that could be read
+	Changes    Changes   // those of Last, unless that is a catalogue
+	Configs    []string  // the objects that make up its Config, in order
+	Configured time.Time // see Index
+	Damage     []*Damage // the objects between that could not be read
 	// Lost are those among Damage whose changes are unknown. Point is then from before the first of them.
 	Lost []string
 }
@@ -175,6 +176,8 @@ func (s *State) add(e Entry, x *Index) {
 	point, behind := s.Point, s.Behind
 	if s.follow(x, e.Time); len(s.Lost) > 0 {
 		s.Point, s.Behind = point, behind
+	} else {
+		s.Configured = x.Configured
 	}
 	if s.Last = e; x.hasConfig() {
 		s.Configs = append(s.Configs, e.Name)

@@ -40,6 +40,7 @@ type Index struct {
 	Point      time.Time            `json:"point,omitzero"` // see Catalogue, as for the next two
 	Behind     map[string]time.Time `json:"behind,omitempty"`
 	Recipients []string             `json:"recipients,omitempty"`
+	Configured time.Time            `json:"configured,omitzero"` // when the Config was last read
 	Changes
 	// Earlier repeats the changes of the previous object, so that losing one object loses nothing but its sections.
 	Earlier *Changes `json:"earlier,omitempty"`

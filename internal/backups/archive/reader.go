@@ -80,8 +80,8 @@ func (d *download) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Download calls fn with the bytes of a full backup or a part, decrypted if necessary. It may do so again after a failed
-// download.
+// Download calls fn with the bytes of a full backup or a part, decrypted if necessary. It may do so again after a
+// failed download.
 func (r Reader) Download(ctx context.Context, name string, fn func(io.Reader) error) error {
 	return r.read(ctx, name, func(in io.Reader) (err error) {
 		if strings.HasSuffix(name, ".age") {

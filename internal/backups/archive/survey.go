@@ -47,7 +47,8 @@ func (s *Survey) Begin(ctx context.Context) (now time.Time, _ error) {
 		return now, err
 	}
 	// Positions mean nothing once the cluster has gone back in time, for which its nodes must have restarted.
-	if reconnects != s.reconnects || who.Recoveries != s.Who.Recoveries || !reflect.DeepEqual(who.Grants, s.Who.Grants) {
+	if reconnects != s.reconnects || who.Recoveries != s.Who.Recoveries ||
+		!reflect.DeepEqual(who.Grants, s.Who.Grants) {
 		s.Reset()
 	}
 	s.Who, s.reconnects = *who, reconnects
@@ -159,7 +160,8 @@ func (s *Survey) readConfig(ctx context.Context, now time.Time) (*ConfigChange, 
 		} else if err != nil {
 			return nil, err
 		}
-		change.Users, change.Followers = append(change.Users, page.Users...), append(change.Followers, page.Followers...)
+		change.Users = append(change.Users, page.Users...)
+		change.Followers = append(change.Followers, page.Followers...)
 		change.Settings, read, end = page.Settings, page.Next, page.End
 	}
 	if s.Unread, s.usersRead = nil, read; !s.Config.Apply(change) {

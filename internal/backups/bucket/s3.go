@@ -57,8 +57,8 @@ func (c S3Config) parse() (s *S3, endpoint *url.URL, err error) {
 	s = new(S3)
 	bucket, prefix, _ := strings.Cut(c.URL[len(scheme):], "/")
 	folders := strings.FieldsFunc(prefix, func(r rune) bool { return r == '/' })
-	if s3utils.CheckValidBucketName(bucket) != nil || strings.ContainsAny(c.URL, "@?#") || strings.Contains(bucket, ":") ||
-		slices.Contains(folders, ".") || slices.Contains(folders, "..") {
+	if s3utils.CheckValidBucketName(bucket) != nil || strings.ContainsAny(c.URL, "@?#") ||
+		strings.Contains(bucket, ":") || slices.Contains(folders, ".") || slices.Contains(folders, "..") {
 		// The text is not shown, since it may have a secret.
 		return nil, nil, errors.New("write a bucket as s3://BUCKET/PREFIX; its service and its keys come from " +
 			"AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
@@ -76,7 +76,8 @@ func (c S3Config) parse() (s *S3, endpoint *url.URL, err error) {
 	endpoint, err = url.Parse(given)
 	if err != nil || endpoint.Scheme != "http" && endpoint.Scheme != "https" || endpoint.Host == "" ||
 		endpoint.User != nil || strings.Trim(endpoint.Path, "/") != "" {
-		return nil, nil, errors.New("AWS_ENDPOINT_URL takes https://HOST or http://HOST:PORT, without a bucket or a path")
+		return nil, nil, errors.New("AWS_ENDPOINT_URL takes https://HOST or http://HOST:PORT, " +
+			"without a bucket or a path")
 	}
 	s.name += " at " + endpoint.Host
 	return s, endpoint, nil
@@ -238,8 +239,8 @@ func (s *S3) List(ctx context.Context, folder string) iter.Seq2[Object, error] {
 // Delete implements Bucket. It sends a request for each object, since some services cannot delete several at once.
 func (s *S3) Delete(ctx context.Context, names []string) error {
 	return Each(ctx, names, 8, func(name string) error {
-		err := s.failed("delete", name, s.client.RemoveObject(ctx, s.bucket, s.prefix+name, minio.RemoveObjectOptions{}))
-		if errors.Is(err, fs.ErrNotExist) {
+		err := s.client.RemoveObject(ctx, s.bucket, s.prefix+name, minio.RemoveObjectOptions{})
+		if err = s.failed("delete", name, err); errors.Is(err, fs.ErrNotExist) {
 			return nil
 		}
 		return err

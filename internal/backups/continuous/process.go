@@ -238,7 +238,8 @@ func (p *Process) beginEmpty(ctx context.Context) error {
 			return err
 		}
 		if _, isFull := archive.ParseFull(o.Name); isFull || o.Name == archive.CatalogueFile {
-			return Refusal{fmt.Errorf("%s has backups that are not continuous, such as %s; give an empty folder or prefix",
+			return Refusal{fmt.Errorf("%s has backups that are not continuous, such as %s; "+
+				"give an empty folder or prefix",
 				p.Bucket, o.Name)}
 		}
 	}

@@ -114,7 +114,8 @@ func (p *Process) publish(ctx context.Context) error {
 
 // nextTime returns the time for a name, which must sort after all others even if a clock has gone back.
 func (w *logWriter) nextTime(point time.Time) time.Time {
-	return slices.MaxFunc([]time.Time{point.Truncate(time.Millisecond), w.newest.Add(time.Millisecond)}, time.Time.Compare)
+	return slices.MaxFunc([]time.Time{point.Truncate(time.Millisecond), w.newest.Add(time.Millisecond)},
+		time.Time.Compare)
 }
 
 func (p *Process) writeCatalogue() error {
@@ -177,6 +178,7 @@ func (p *Process) behind() map[string]time.Time {
 // write makes the object, and queues it for its upload.
 func (p *Process) write(e archive.Entry, x *archive.Index, config *archive.ConfigChange) error {
 	w, o := &p.log, &object{Entry: e}
+	x.Configured = p.survey.Config.Time
 	if x.Previous = w.last.Name; x.Previous != "" {
 		x.Earlier = new(w.changes)
 	}

@@ -28,9 +28,11 @@ func (p *Process) collect(out chan<- prometheus.Metric) {
 		out <- prometheus.MustNewConstMetric(desc, kind, value)
 	}
 	const gauge, counter = prometheus.GaugeValue, prometheus.CounterValue
-	give(gauge, "ready", "1 if every store is backed up as far as its interval allows.", map[bool]float64{true: 1}[s.Ready])
+	give(gauge, "ready", "1 if every store is backed up as far as its interval allows.",
+		map[bool]float64{true: 1}[s.Ready])
 	if age, known := s.Age(); known {
-		give(gauge, "recovery_point_age_seconds", "How many seconds of writes a loss of all nodes would cost.", age.Seconds())
+		give(gauge, "recovery_point_age_seconds", "How many seconds of writes a loss of all nodes would cost.",
+			age.Seconds())
 	}
 	give(gauge, "stores", "Stores that are backed up.", float64(s.Stores))
 	give(gauge, "behind_stores", "Stores that lack writes from before the last round.", float64(s.Behind))

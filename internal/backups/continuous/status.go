@@ -115,7 +115,8 @@ func (p *Process) storeFailed(store string, previous, err error) {
 
 // published records that the bucket has everything that the catalogue says.
 func (p *Process) published() {
-	job := api.BackupJob{Covered: p.point, Stores: archive.PatternsOf(&p.survey.Who), Failing: p.upkeep.failing, Behind: p.behind()}
+	job := api.BackupJob{Covered: p.point, Stores: archive.PatternsOf(&p.survey.Who), Failing: p.upkeep.failing,
+		Behind: p.behind()}
 	if p.upkeep.err != nil {
 		job.Trouble = p.upkeep.err.Error()
 	}
@@ -129,7 +130,8 @@ func (p *Process) published() {
 			oldest = s.behind
 		}
 		if err := cmp.Or(s.err, s.fullErr); err != nil {
-			stuck = append(stuck, sink.StuckStore{Store: s.Store, Since: cmp.Or(s.behind, p.point), Reason: err.Error()})
+			stuck = append(stuck, sink.StuckStore{Store: s.Store, Since: cmp.Or(s.behind, p.point),
+				Reason: err.Error()})
 		}
 		if s.fullErr != nil && s.Base != nil && p.isDue(s.Base, p.FullEvery) { // it keeps old packs from being pruned
 			job.Failing = cmp.Or(job.Failing, s.Base.Since.Add(p.FullEvery))

@@ -138,7 +138,8 @@ func mayPass(err error) bool {
 		return !errors.Is(refusal, api.ErrStoreNotEmpty) && !errors.Is(refusal, api.ErrRestoreRefused) &&
 			!errors.Is(refusal, api.ErrRestoring)
 	}
-	return errors.As(err, new(unavailable)) || errors.As(err, new(archive.SpoolError)) || errors.Is(err, context.Canceled)
+	return errors.As(err, new(unavailable)) || errors.As(err, new(archive.SpoolError)) ||
+		errors.Is(err, context.Canceled)
 }
 
 func (c *Cluster) restoreStore(ctx context.Context, s *Store) (_ *Opened, before bool, _ error) {

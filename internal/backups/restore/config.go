@@ -91,7 +91,8 @@ func (c *Cluster) inspect(ctx context.Context) error {
 		t.settings = page.Settings
 	}
 	if s.Config.Settings.Required && !t.settings.Required {
-		c.Warn("this cluster admits clients without a user until the restore ends; one that is formed with --admin does not")
+		c.Warn("this cluster admits clients without a user until the restore ends; " +
+			"one that is formed with --admin does not")
 	}
 	return nil
 }
@@ -99,7 +100,8 @@ func (c *Cluster) inspect(ctx context.Context) error {
 // hasOriginOf reports whether the store was created to restore one that the backup knows.
 func (s *Source) hasOriginOf(r api.StoreRecord) bool {
 	return slices.ContainsFunc(r.SameAs, func(same api.SameAs) bool {
-		return s.Catalogue == nil || s.Catalogue.Lives[archive.Key{Store: r.Store, Incarnation: same.Incarnation}] != nil
+		key := archive.Key{Store: r.Store, Incarnation: same.Incarnation}
+		return s.Catalogue == nil || s.Catalogue.Lives[key] != nil
 	})
 }
 
@@ -208,8 +210,8 @@ func (c *Cluster) restoreUsers(ctx context.Context) error {
 	_, err = ask(ctx, c, c.Client.SetAuth,
 		api.AuthRequest{Required: new(want.Required || has.Required), NameUsers: &want.NameUsers})
 	if errors.Is(err, api.ErrBadRequest) {
-		return errors.New("everything is restored, but THE CLUSTER ADMITS CLIENTS WITHOUT A USER, since the backup has no " +
-			"cluster admin; restart the nodes with --admin, and run quorate auth require")
+		return errors.New("everything is restored, but THE CLUSTER ADMITS CLIENTS WITHOUT A USER, " +
+			"since the backup has no cluster admin; restart the nodes with --admin, and run quorate auth require")
 	}
 	return err
 }

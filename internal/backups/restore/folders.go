@@ -80,8 +80,8 @@ func (s *Source) listFolders(ctx context.Context) (map[string]*folder, error) {
 		}
 		store, file, _ := strings.Cut(o.Name, "/")
 		if _, isFull := archive.ParseFull(o.Name); isFull && strings.HasSuffix(file, ".age") {
-			return nil, fmt.Errorf("%s has a continuous backup without its folder %s; decrypt each store's newest file "+
-				"with age, and restore that", s.request.Bucket, archive.LogFolder)
+			return nil, fmt.Errorf("%s has a continuous backup without its folder %s; "+
+				"decrypt each store's newest file with age, and restore that", s.request.Bucket, archive.LogFolder)
 		}
 		at, ok := backups.FullTime(file)
 		if !ok || api.CheckStoreName(store) != nil {
@@ -149,12 +149,14 @@ func (s *Source) checkFolder(o *Opened, name string, f *folder) (*archive.Life, 
 	case life == nil:
 		return nil, why
 	case h.Cluster != c.Cluster || life.Key != key:
-		return nil, &archive.Damage{Object: name + "/", Err: errors.New("it has only backups of another store of that name")}
+		return nil, &archive.Damage{Object: name + "/",
+			Err: errors.New("it has only backups of another store of that name")}
 	}
 	s.addErasures(o, key)
 	reaches := s.request.Point != nil && !s.request.Point.Follows(last)
 	if !reaches && last.Applied < life.Tip.Applied && last.Moment.Before(c.Point) {
-		o.Short = &archive.Damage{Object: name + "/", Err: fmt.Errorf("the files after %s are missing", filepath.Base(last.Name))}
+		o.Short = &archive.Damage{Object: name + "/",
+			Err: fmt.Errorf("the files after %s are missing", filepath.Base(last.Name))}
 	} else if life.Deleted.IsZero() {
 		o.Covered = latest(o.Covered, c.CoverOf(name))
 	}

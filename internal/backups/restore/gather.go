@@ -119,7 +119,8 @@ func (g *gatherer) read(p *archive.Pack, name *string, from time.Time) error {
 	defer g.mu.Unlock()
 	for i, s := range sound {
 		mark, _ := json.Marshal(s.To) // it was decoded from JSON
-		st := step{from: idOf(s.From), to: idOf(s.To.Time), pack: name, at: g.spool.Size(), size: s.Size, mark: int32(len(mark))}
+		st := step{from: idOf(s.From), to: idOf(s.To.Time), pack: name, at: g.spool.Size(), size: s.Size,
+			mark: int32(len(mark))}
 		if _, err := io.Copy(&g.spool, io.NewSectionReader(data.Reader(), ends[i]-s.Size, s.Size)); err != nil {
 			return err
 		}

@@ -22,12 +22,13 @@ const clockSlack = 10 * time.Second
 func (s *Source) openLog(ctx context.Context, log *archive.Log) error {
 	r := &s.request
 	if r.Point != nil && r.Point.Position > 0 {
-		return backups.Usagef("a continuous backup is restored up to a time, and not a position; give the time at which " +
-			"the store accepted that event")
+		return backups.Usagef("a continuous backup is restored up to a time, and not a position; " +
+			"give the time at which the store accepted that event")
 	}
 	newest, err := log.StateAfter(ctx, log.Entries)
 	if errors.Is(err, archive.ErrNoCatalogue) {
-		return fmt.Errorf("%s: %w; each store's newest full backup can be restored from a copy of its file", r.Bucket, err)
+		return fmt.Errorf("%s: %w; each store's newest full backup can be restored from a copy of its file", r.Bucket,
+			err)
 	} else if err != nil {
 		return err
 	}
@@ -63,7 +64,8 @@ func (s *Source) window(
 	}
 	n := len(log.UpTo(at))
 	for start, err = log.StateAfter(ctx, log.Entries[:n]); errors.Is(err, archive.ErrNoCatalogue); {
-		n += 1 + slices.IndexFunc(log.Entries[n:], func(e archive.Entry) bool { return e.Whole }) // newest has found one
+		n += 1 + slices.IndexFunc(log.Entries[n:],
+			func(e archive.Entry) bool { return e.Whole }) // newest has found one
 		s.Earliest = log.Entries[n-1].Time
 		start, err = log.StateAfter(ctx, log.Entries[:n])
 	}
@@ -101,19 +103,23 @@ func (s *Source) readConfigs(ctx context.Context, log *archive.Log, start, newes
 
 // readConfig makes do with the earlier objects if a catalogue is damaged.
 func (s *Source) readConfig(ctx context.Context, log *archive.Log, state *archive.State) (c archive.Config, _ error) {
+	sound := true
 	for _, name := range state.Configs {
 		err := log.ReadConfig(ctx, name, &c)
 		if bad, ok := errors.AsType[*archive.Damage](err); ok {
 			if d := damaged(&s.Damage, bad); len(d.Stores) == 0 {
 				d.Stores = append(d.Stores, api.ConfigStore)
 			}
-			if err = nil; name == state.From.Name {
+			if sound, err = false, nil; name == state.From.Name {
 				c, err = s.readConfigBefore(ctx, log, state.From)
 			}
 		}
 		if err != nil {
 			return c, err
 		}
+	}
+	if sound && !c.Time.IsZero() {
+		c.Time = latest(c.Time, state.Configured)
 	}
 	return c, nil
 }

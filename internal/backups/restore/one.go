@@ -32,12 +32,14 @@ func (s *Source) One(ctx context.Context) (*Opened, error) {
 		if at := s.request.at(); bad == nil && d.Unknown && (at.IsZero() || o.Covered.Before(at)) {
 			bad = &archive.Damage{Object: d.Object, Err: errors.New(d.Reason)}
 		} else if d.Unknown {
-			o.Warnings = append(o.Warnings, fmt.Sprintf("%s: %s; streams that were erased then may be back", d.Object, d.Reason))
+			o.Warnings = append(o.Warnings, fmt.Sprintf("%s: %s; streams that were erased then may be back", d.Object,
+				d.Reason))
 		}
 	}
 	if at := s.request.at(); bad != nil && (at.IsZero() || o.Covered.Before(at)) {
 		o.Close()
-		return nil, fmt.Errorf("%w; the last state that is known to be exact is that of --up-to '%s'", bad, rewind.Stamp(o.Covered))
+		return nil, fmt.Errorf("%w; the last state that is known to be exact is that of --up-to '%s'", bad,
+			rewind.Stamp(o.Covered))
 	}
 	return o, nil
 }

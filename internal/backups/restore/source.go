@@ -148,7 +148,9 @@ func Open(ctx context.Context, r Request) (*Source, error) {
 		s.Close()
 		return nil, err
 	}
-	slices.SortFunc(s.Stores, func(a, b *Store) int { return cmp.Or(b.written.Compare(a.written), cmp.Compare(a.Name, b.Name)) })
+	slices.SortFunc(s.Stores, func(a, b *Store) int {
+		return cmp.Or(b.written.Compare(a.written), cmp.Compare(a.Name, b.Name))
+	})
 	slices.SortFunc(s.LeftOut, func(a, b LeftOut) int { return cmp.Compare(a.Store, b.Store) })
 	return s, nil
 }

@@ -64,7 +64,9 @@ func (t *trail) around(at time.Time) (before, after *state) {
 	for _, b := range t.bases {
 		reached[idOf(b.Mark.Time)] = &state{id: idOf(b.Mark.Time), base: b}
 	}
-	slices.SortFunc(t.steps, func(a, b step) int { return cmp.Or(cmp.Compare(a.to, b.to), cmp.Compare(a.from, b.from)) })
+	slices.SortFunc(t.steps, func(a, b step) int {
+		return cmp.Or(cmp.Compare(a.to, b.to), cmp.Compare(a.from, b.from))
+	})
 	for i, st := range t.steps {
 		if parent := reached[st.from]; parent != nil && reached[st.to] == nil {
 			reached[st.to] = &state{id: st.to, parent: parent, step: &t.steps[i]}
@@ -196,7 +198,8 @@ func (t *trail) blame(from int64) *archive.Damage {
 		}
 	}
 	for _, d := range t.source.Damage {
-		if e, _ := archive.ParseEntry(d.Object); t.source.hadSections[d.Object] == nil && !e.Whole && idOf(e.Time) >= from {
+		if e, _ := archive.ParseEntry(d.Object); t.source.hadSections[d.Object] == nil && !e.Whole &&
+			idOf(e.Time) >= from {
 			return &archive.Damage{Object: d.Object, Err: errors.New(d.Reason)}
 		}
 	}

@@ -113,12 +113,15 @@ var arrows = map[string]struct {
 	"internal/cli": {[]string{
 		"internal/sink/feed", "internal/cli/erasure", "internal/base/shell",
 		"internal/cli/eventline", "internal/backups", "internal/backups/rewind", "internal/sink/sqlview",
+		"internal/backups/archive", "internal/backups/bucket", "internal/backups/continuous",
+		"internal/backups/restore",
 		"internal/sink", "api", "client", "internal/server/console", "internal/server/node", "internal/base/nodetls",
 		"internal/base/signing", "internal/server/recovery", "internal/base/hosts",
 	}, "a node, or a client of one; and the disk of a stopped one"},
 	"cmd/quorate": {[]string{"internal/cli"}, "only main"},
 	"internal/test/testcluster": {[]string{"api", "client", "internal/test/sim", "internal/test/testports"},
 		"tests clusters from outside"},
+	"internal/test/testbucket": {nil, "a service like S3 for tests"},
 	"internal/test/sim":        {nil, "processes and a network in memory; knows no node"},
 	"internal/test/sim/gotest": {nil, "runs go test with the overlay that internal/test/sim needs"},
 	"internal/test/repotest":   {nil, "has only tests"},
@@ -146,8 +149,21 @@ var arrows = map[string]struct {
 
 	"internal/cli/eventline": {[]string{"api", "natsbus/form"}, "reads a CloudEvent as a node does"},
 
-	"internal/backups": {[]string{"api", "client", "internal/backups/rewind", "internal/base/shell"},
-		"names and folders; client knows what is in the files"},
+	"internal/backups": {[]string{
+		"api", "client", "internal/backups/archive", "internal/backups/bucket", "internal/backups/rewind",
+		"internal/base/shell",
+	}, "names and folders; client knows what is in the files"},
+	"internal/backups/bucket": {nil, "stores objects, and knows no backup"},
+	"internal/backups/archive": {[]string{"api", "client", "internal/backups/bucket", "internal/base/shell"},
+		"the format that writers and restores share"},
+	"internal/backups/continuous": {
+		[]string{"api", "client", "internal/backups/archive", "internal/backups/bucket", "internal/sink"},
+		"a client, so no node knows a bucket; sink for health and metrics",
+	},
+	"internal/backups/restore": {[]string{
+		"api", "client", "internal/backups", "internal/backups/archive", "internal/backups/bucket",
+		"internal/backups/rewind",
+	}, "reads both kinds of backup, and knows no writer"},
 	"internal/backups/rewind": {[]string{"api", "client", "stores/fsm", "internal/base/shell"},
 		"needs no cluster; stores/fsm, which client must not import, reads the keys"},
 }
@@ -158,18 +174,22 @@ var outside = map[string][]string{
 		"natsbus/route", "natsbus/form", "natsbus/hub", "natsbus/farewell", "client", "internal/server/console",
 		"internal/server/httpapi", "internal/server/node", "quoratetest", "internal/cli", "internal/sink/feed",
 		"internal/test/testcluster", e2eModule},
-	"github.com/nats-io/nats-server/v2":   {"natsbus/server", "natsbus/hub", "natsbus/farewell", e2eModule},
-	"go.etcd.io/bbolt":                    {"stores/fsm", "stores/fsm/runs", "raftnode/wal", "internal/base/boltfile"},
-	"github.com/hashicorp/raft":           {"raftnode", "raftnode/wal", "raftnode/transport", "stores/fsm"},
-	"github.com/prometheus/client_golang": {"internal/server/dashboard", "internal/sink"},
-	"github.com/jackc/pgx/v5":             {"internal/sink/sqlview"},
-	"github.com/alecthomas/kong":          {"internal/cli"},
-	"github.com/nats-io/nkeys":            {"internal/cli", "natsbus", "natsbus/server", "quoratetest", e2eModule},
-	"github.com/nats-io/jwt/v2":           {"internal/cli", "natsbus/server", e2eModule},
-	"github.com/go-jose/go-jose/v4":       {"internal/base/signing"},
-	"github.com/golang-jwt/jwt/v5":        nil, // tests only
-	"github.com/getkin/kin-openapi":       nil, // tests only
-	"github.com/cloudevents/sdk-go":       nil, // tests only
+	"github.com/nats-io/nats-server/v2": {"natsbus/server", "natsbus/hub", "natsbus/farewell", e2eModule},
+	"go.etcd.io/bbolt":                  {"stores/fsm", "stores/fsm/runs", "raftnode/wal", "internal/base/boltfile"},
+	"github.com/hashicorp/raft":         {"raftnode", "raftnode/wal", "raftnode/transport", "stores/fsm"},
+	"github.com/prometheus/client_golang": {"internal/server/dashboard", "internal/sink",
+		"internal/backups/continuous"},
+	"github.com/minio/minio-go/v7":      {"internal/backups/bucket"},
+	"filippo.io/age":                    {"internal/backups/archive"},
+	"github.com/johannesboyne/gofakes3": {"internal/test/testbucket"},
+	"github.com/jackc/pgx/v5":           {"internal/sink/sqlview"},
+	"github.com/alecthomas/kong":        {"internal/cli"},
+	"github.com/nats-io/nkeys":          {"internal/cli", "natsbus", "natsbus/server", "quoratetest", e2eModule},
+	"github.com/nats-io/jwt/v2":         {"internal/cli", "natsbus/server", e2eModule},
+	"github.com/go-jose/go-jose/v4":     {"internal/base/signing"},
+	"github.com/golang-jwt/jwt/v5":      nil, // tests only
+	"github.com/getkin/kin-openapi":     nil, // tests only
+	"github.com/cloudevents/sdk-go":     nil, // tests only
 }
 
 // TestArrows enforces the layering: each package may import only what the tables above allow.

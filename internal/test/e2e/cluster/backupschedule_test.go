@@ -146,8 +146,8 @@ func TestRecipesForSchedules(t *testing.T) {
 		t.Error("the backup is not noted")
 	}
 	for line := range strings.Lines(e2e.ManualPage(t, page)) {
-		if command, ok := strings.CutPrefix(line, "ExecStart=/usr/bin/"); ok {
-			sh.Paste(strings.ReplaceAll(command, "/var/lib/quorate-", ""))
+		if _, command, ok := strings.Cut(line, " * * * "); ok {
+			sh.Paste(strings.TrimLeft(command, "* "))
 		}
 	}
 	sh.Paste("quorate append parcels p T 2\n" + e2e.Recipe(t, page, "folder"))
