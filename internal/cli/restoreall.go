@@ -142,8 +142,8 @@ func (c *restoreCmd) printResult(w io.Writer, r *restore.Result) {
 	}
 	printTrouble(w, r)
 	if !c.Check && r.Restored > r.Before {
-		fmt.Fprintln(w, "Views and feeds that had read beyond the recovery point stop, and say how to rebuild them. "+
-			"Consumers continue where the backup has them, and are not told of lost events.")
+		fmt.Fprintln(w, "Rebuild the SQL views of patterns. Other views stop if they have events that are lost. "+
+			"Consumers and feeds of patterns continue, and are not told of lost events.")
 		fmt.Fprintln(w, "Back this cluster up to a new folder or prefix. Nothing prunes the old one, "+
 			"so delete it in time.")
 	}

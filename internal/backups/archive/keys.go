@@ -63,11 +63,14 @@ func readKeyFile(path string) (string, error) {
 		return "", err
 	}
 	defer file.Close()
-	in, err := shell.OpenRecord(file, maxKeyFile)
+	in, err := shell.OpenText(file)
 	if err != nil {
 		return "", fmt.Errorf("%s: %w", path, err)
 	}
-	raw, err := io.ReadAll(in)
+	raw, err := io.ReadAll(io.LimitReader(in, maxKeyFile+1))
+	if len(raw) > maxKeyFile {
+		return "", fmt.Errorf("%s is too large for a file of keys", path)
+	}
 	lines := strings.FieldsFunc(string(raw), func(r rune) bool { return r == '\n' || r == '\r' })
 	for i := range lines {
 		lines[i] = strings.TrimSpace(lines[i])

@@ -30,13 +30,10 @@ func (s *Source) gather(ctx context.Context, log *archive.Log, lives []*archive.
 	for _, l := range lives {
 		t := &trail{source: s, key: l.Key, covered: end.CoverOf(l.Store)}
 		if then := start.Lives[l.Key]; then != nil && then.Base != nil {
-			t.addBase(then.Base)
-			if t.begins = then.Base.Mark.Time; !then.Base.Since.IsZero() {
-				from = earliest(from, then.Base.Since)
-			}
+			t.begins, from = then.Base.Mark.Time, t.beginWith(then.Base, from)
 		}
-		if then := end.Lives[l.Key]; then != nil && then.Base != nil {
-			t.addBase(then.Base)
+		if then := end.Lives[l.Key]; then != nil && then.Base != nil { // of another process, it may be the older base
+			t.begins, from = earliest(t.begins, then.Base.Mark.Time), t.beginWith(then.Base, from)
 			if t.tip = then.Tip.Time; !then.Deleted.IsZero() { // its last writes may have gone with it
 				t.covered = t.tip
 			}

@@ -50,6 +50,12 @@ func (t *trail) addBase(b *archive.Base) {
 	}
 }
 
+// beginWith adds the base. It returns the time from which packs are needed, which was from without it.
+func (t *trail) beginWith(b *archive.Base, from time.Time) time.Time {
+	t.addBase(b)
+	return earliest(from, cmp.Or(b.Since, from))
+}
+
 // state is a reachable state: a base, or a step after its parent.
 type state struct {
 	id     int64
@@ -78,6 +84,11 @@ func (t *trail) around(at time.Time) (before, after *state) {
 			after = s
 		case !isLater && (before == nil || id > before.id):
 			before = s
+		}
+	}
+	for _, s := range reached {
+		if s.parent != nil && s.parent == before && after != nil && after.parent != before {
+			after = s
 		}
 	}
 	if after != nil && after.parent != nil {

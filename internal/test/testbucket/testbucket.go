@@ -1,4 +1,4 @@
-// Package testbucket is a service like S3 on loopback, which fails on demand. It proves nothing about real services.
+// Package testbucket has services like S3 on loopback: a simulation that fails on demand, and a real one.
 package testbucket
 
 import (
@@ -17,6 +17,8 @@ import (
 // Name is the bucket that a Service has.
 const Name = "backups"
 
+const region = "us-east-1"
+
 // A Fault handles a request in place of the service, which it may call.
 type Fault func(w http.ResponseWriter, r *http.Request, service http.Handler)
 
@@ -26,7 +28,7 @@ type Service struct {
 	fault atomic.Pointer[Fault]
 }
 
-// Start starts a service with one empty bucket.
+// Start starts the simulation, with one empty bucket.
 func Start(t testing.TB) *Service {
 	backend, s := s3mem.New(), new(Service)
 	if err := backend.CreateBucket(Name); err != nil {
@@ -51,7 +53,7 @@ func Start(t testing.TB) *Service {
 // Variables returns the environment in which a command reaches the service.
 func (s *Service) Variables() []string {
 	return []string{
-		"AWS_ENDPOINT_URL_S3=" + s.URL, "AWS_REGION=test", "AWS_ACCESS_KEY_ID=test", "AWS_SECRET_ACCESS_KEY=test",
+		"AWS_ENDPOINT_URL_S3=" + s.URL, "AWS_REGION=" + region, "AWS_ACCESS_KEY_ID=test", "AWS_SECRET_ACCESS_KEY=test",
 	}
 }
 
