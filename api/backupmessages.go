@@ -57,6 +57,8 @@ type BackupKeysResponse struct {
 	// Changes is true if the set has only the keys that have changed. The value of a deleted key is then empty, and
 	// any other begins with an extra byte. If the node does not know the changes, the set has all keys.
 	Changes bool `json:"changes,omitempty"`
+	// Subscriptions is true if those changes concern which subscriptions exist, or which of them follow erasures.
+	Subscriptions bool `json:"subscriptions,omitempty"`
 }
 
 // Steps of a restore.

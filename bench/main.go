@@ -133,6 +133,7 @@ func run(ctx context.Context, c config) error {
 		b.cycle(ctx, b.most)
 		b.sleeping(ctx, b.most)
 		b.across(ctx, b.most)
+		b.continuousBackup(ctx, b.most)
 		b.grow(ctx, 2*b.most)
 	case c.quick:
 		fmt.Println("\nleft out by -quick: 16 and 256 clients, a service of 1, 16 and 64 callers, 4 KiB, " +
@@ -148,6 +149,7 @@ func run(ctx context.Context, c config) error {
 		b.cycle(ctx, b.most)
 		b.sleeping(ctx, b.most)
 		b.across(ctx, b.most)
+		b.continuousBackup(ctx, b.most)
 		b.grow(ctx, 2*b.most)
 		b.big(ctx)
 	}

@@ -118,13 +118,14 @@ func (s *Store) backUp(ctx context.Context, b *backupWriter, h *BackupHeader, o 
 }
 
 type backupJob struct {
-	store       *Store
-	out         *backupWriter
-	before      BackupChain // the chain that the file continues
-	incarnation uint64
-	scavenged   uint64 // highest applied index of a page with a deleted event whose space was freed
-	progress    func(BackupProgress)
-	from        *BackupMark // set for a section
+	store         *Store
+	out           *backupWriter
+	before        BackupChain // the chain that the file continues
+	incarnation   uint64
+	scavenged     uint64 // highest applied index of a page with a deleted event whose space was freed
+	progress      func(BackupProgress)
+	from          *BackupMark // set for a section
+	subscriptions bool        // see api.BackupKeysResponse
 }
 
 // Limits for catching up with a store that is being written to.
@@ -231,7 +232,7 @@ func (j *backupJob) firstPage(ctx context.Context) (*api.BackupKeysResponse, err
 		return nil, fmt.Errorf("%w: the store has lost writes that the backup has, as after a recovery",
 			ErrBackupDiverged)
 	}
-	if j.out.keyFrames = frameKeys; keys.Changes {
+	if j.out.keyFrames, j.subscriptions = frameKeys, keys.Subscriptions; keys.Changes {
 		j.out.keyFrames = frameChanges
 	}
 	return keys, nil

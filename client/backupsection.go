@@ -16,8 +16,8 @@ import (
 )
 
 // A section holds what has changed in a store between two states. It is a lean part, for continuous backups: only
-// frames, as in a file, without header, trailer or digests. Events come first. If keys have changed, their frames
-// follow, and then a frame of kind H with a sectionAbout as JSON.
+// frames, as in a file, without header, trailer or digests. Events come first. Then come keys, and a frame of
+// kind H with a sectionAbout as JSON if the header may have changed. A section may be empty.
 
 // BackupMark identifies a state of a store that a backup holds. The zero value is a store that was just created.
 type BackupMark struct {
@@ -35,7 +35,7 @@ func (f *BackupFile) Mark() BackupMark {
 	return BackupMark{f.Moment, f.Summary.Position, f.Applied, f.History, f.last.Version, f.last.Time}
 }
 
-// sectionAbout ends a section in which keys or options may have changed.
+// sectionAbout ends a section that has all keys, or in which subscriptions or options may have changed.
 type sectionAbout struct {
 	Header  BackupHeader `json:"header"`
 	AllKeys bool         `json:"all_keys,omitempty"` // the section has all keys, and not their changes
@@ -56,8 +56,8 @@ func (s *Store) BackupSection(ctx context.Context, w io.Writer, o SectionOptions
 	b, _ := newBackupWriter(w, nil) // it reads no file
 	t := &b.summary
 	t.Position, t.Last = o.From.Position, eventMark{o.From.Version, o.From.Accepted}
-	from := *t
-	if err := (&backupJob{store: s, out: b, incarnation: o.Incarnation, from: &o.From}).run(ctx); err != nil {
+	from, job := *t, &backupJob{store: s, out: b, incarnation: o.Incarnation, from: &o.From}
+	if err := job.run(ctx); err != nil {
 		return to, err
 	}
 	if t.History == "" { // Compat 0.4.0: its replies do not show which events they follow
@@ -70,9 +70,8 @@ func (s *Store) BackupSection(ctx context.Context, w io.Writer, o SectionOptions
 		to.Time = o.From.Time.Add(time.Microsecond)
 	}
 	about := sectionAbout{AllKeys: b.keyFrames == frameKeys}
-	was, _ := o.From.History.KeySum()
-	if is, _ := to.History.KeySum(); !about.AllKeys && !o.Options && is == was {
-		if to.Position == o.From.Position {
+	if !about.AllKeys && !o.Options && !job.subscriptions {
+		if to.History.Same(o.From.History) {
 			return o.From, nil
 		}
 		return to, nil

@@ -75,6 +75,7 @@ type BackupState struct {
 	Position, Applied uint64
 	History           api.History
 	Changes           bool // only the changed keys were read
+	Subscriptions     bool // among them is the configuration of one, or which erasures it has followed
 }
 
 // BackupKeys calls fn, in key order, with every key that belongs in a backup and its unsealed value. Both
@@ -94,7 +95,7 @@ func (f *FSM) BackupKeysSince(since api.History, fn func(key, value []byte) erro
 			return err
 		}
 		changed, known := v.st.changedKeys(since)
-		at = BackupState{v.st.position, v.st.applied, v.history(), known}
+		at = BackupState{v.st.position, v.st.applied, v.history(), known, false}
 		visit := func(key string, sealed []byte) (more bool, err error) {
 			if omitted := familyOf(key).omitted; omitted != nil && omitted(key) {
 				return true, nil
@@ -114,6 +115,7 @@ func (f *FSM) BackupKeysSince(since api.History, fn func(key, value []byte) erro
 			return v.scan("", "", visit)
 		}
 		for _, key := range changed {
+			at.Subscriptions = at.Subscriptions || key[0] == keySubscription || key[0] == keyFollowed
 			sealed, err := v.sealed(key)
 			if err == nil {
 				_, err = visit(key, sealed)

@@ -134,7 +134,8 @@ func (s *reader) newKeySet(since api.History) (res *api.BackupKeysResponse, err 
 	set.head = api.BackupKeysResponse{
 		Reply: api.Reply{Type: api.TypeBackupKeys}, Store: s.Name(), Incarnation: s.spec.Incarnation,
 		Pages: max(len(set.ends), min(len(first), 1)), Keys: keys,
-		Position: at.Position, Applied: at.Applied, History: at.History, Changes: at.Changes,
+		Position: at.Position, Applied: at.Applied, History: at.History,
+		Changes: at.Changes, Subscriptions: at.Subscriptions,
 		Time: moment().UTC().Truncate(time.Microsecond),
 	}
 	if len(set.ends) > 0 {

@@ -83,7 +83,7 @@ func TestEveryPointIsRestored(t *testing.T) {
 				}
 				kept = kept[r.IntN(len(kept)-2):]
 				s.upkeep(p, kept[0].at)
-				if check(p.upkeep.err); seed%2 == 1 { // unlike a real process, the other one may have been idle for long
+				if check(p.upkeep.err); seed%2 == 1 { // the other one has no margin, and may have lost objects
 					s.round(processes[1-i])
 					s.upkeep(processes[1-i], time.Time{})
 					s.round(processes[1-i])
@@ -306,7 +306,8 @@ func TestAFailingBucketLosesNothing(t *testing.T) {
 func (s *site) newKeys() {
 	id, file := must(age.GenerateX25519Identity()), filepath.Join(s.t.TempDir(), "key")
 	check(os.WriteFile(file, fmt.Appendf(nil, "\ufeff# a comment\r\n %s \r\n", id), 0o600))
-	s.Keys, s.keys = must(archive.ParsePublicKeys([]string{id.Recipient().String()})), must(archive.ReadPrivateKeys([]string{file}))
+	s.Keys = must(archive.ParsePublicKeys([]string{id.Recipient().String()}))
+	s.keys = must(archive.ReadPrivateKeys([]string{file}))
 }
 
 func TestEncryption(t *testing.T) {

@@ -135,7 +135,7 @@ func (p *Process) writePack() error {
 	w.sections, w.bytes = nil, 0
 	for _, sec := range sections {
 		defer sec.data.Close()
-		if s := sec.store; sec.data.Size() > 0 {
+		if s := sec.store; sec.advances() {
 			x.Sections = append(x.Sections,
 				archive.Section{Key: s.Key, From: sec.from.Time, To: sec.to, Data: sec.data.Reader()})
 		}

@@ -187,7 +187,7 @@ func (p *Process) sectionFailed(ctx context.Context, sec *section, err error) {
 			s.next = nil
 		}
 		p.lose(s, cmp.Or(s.behind, sec.point))
-	case errors.Is(err, api.ErrStoreNotFound) && !sec.isRetry(), ctx.Err() != nil: // the next round finds it deleted
+	case errors.Is(err, api.ErrStoreNotFound) && s.err == nil, ctx.Err() != nil: // the next round finds it deleted
 		s.err = err
 	default:
 		p.storeFailed(s.Store, s.err, err)
@@ -195,7 +195,8 @@ func (p *Process) sectionFailed(ctx context.Context, sec *section, err error) {
 	}
 }
 
-func (sec *section) isRetry() bool { return sec.store.err != nil }
+// advances reports whether the store has changed, if only in what no backup holds.
+func (sec *section) advances() bool { return !sec.to.Time.Equal(sec.from.Time) }
 
 // commit makes the section part of the catalogue, as of the pack with the given time.
 func (p *Process) commit(sec *section, pack time.Time) {
@@ -207,7 +208,7 @@ func (p *Process) commit(sec *section, pack time.Time) {
 	if sec.base == s.next {
 		s.next = nil
 	}
-	if sec.data.Size() > 0 {
+	if sec.advances() {
 		s.Advance(sec.to, pack)
 	}
 	if sec.base != nil || sec.options != s.Options {
