@@ -23,7 +23,9 @@ func (co *configurator) eraseWrite(r *request) (*write, *api.Error) {
 		}
 		res, deletion, err := be.Config.Eraser.Erase(ctx, store, q)
 		if deletion != nil {
-			_, _ = co.awaitDropped(ctx, deletion) // the proof lists any node that is late
+			if _, late := co.awaitDropped(ctx, deletion); late != nil { // the proof lists those nodes
+				w.warning = form.WarnStillServed
+			}
 		}
 		_, remembered := be.Config.Request(q.RequestID)
 		if err == nil && !res.Changed && !remembered && q.RequestID != "" && q.Incarnation == 0 && !q.Deleted {

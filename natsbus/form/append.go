@@ -66,7 +66,7 @@ func (r *Request) complete(a *replica.Append, traced int) *api.Error {
 	r.Added, r.events = r.Added+traced+named, r.events+len(a.Events)
 	a.Came, r.Warning = timing.At(r.Came), cmp.Or(r.Warning, WarningOfConditions(a.Conditions))
 	if r.Msg.Header[Proxied] != nil && !slices.ContainsFunc(a.Events, func(e api.NewEvent) bool { return e.ID != "" }) {
-		r.Warning = cmp.Or(r.Warning, warnNoIDs)
+		r.Warning = cmp.Or(r.Warning, WarnNoIDs)
 	}
 	return a.Check()
 }
@@ -140,7 +140,7 @@ func (r *Request) readAppend() (a *replica.Append, added int, _ *api.Error) {
 			return nil, 0, err
 		}
 		a.Events = []api.NewEvent{*e}
-		r.Warning = cmp.Or(ofData(e, h["content-type"]), ofTime(h["ce-time"]), ofType(h))
+		r.Warning = cmp.Or(ofData(e, h["content-type"]), ofTime(h["ce-time"]), ofType(h), ofBinary(e, h, m.Data))
 		if mislabelled {
 			r.Warning = warnMode
 		}

@@ -331,7 +331,7 @@ func (r *Request) structuredEvent(payload []byte) (*api.NewEvent, *api.Error) {
 		}
 		switch name {
 		case "id":
-			e.ID = text
+			e.ID, r.Warning = text, cmp.Or(r.Warning, ofID(raw))
 		case "type":
 			e.Type = text
 		case "specversion":

@@ -45,8 +45,11 @@ const (
 		"send the scanned position of a read from this store"
 	warnOtherType = "ce-datacontenttype differs from the content type, which is stored instead; " +
 		"send only one of them, and if that names JSON, a body in UTF-8"
-	warnNoIDs = "the append has come through a proxy, which may make its sender repeat it; " +
-		"give each event an id, or send Idempotency-Key"
+	warnEmptyID = "the CloudEvent's id is empty, so the event gets a random one, and a retry may store it twice"
+	warnOddID   = "the CloudEvent's id is neither a string nor a number, so different events may share it, " +
+		"and count as duplicates"
+	warnSpaces = "the body has no content type and is a JSON number, so its white space is dropped; " +
+		"send bytes as application/octet-stream"
 	warnNoTags = "the header Tags is used only for CloudEvents; put the tags into each event"
 
 	// WarnNoCause is for an append that is stored without its correlation or causation.
@@ -60,6 +63,12 @@ const (
 		"twice; give each event an id, or repeat an append whole"
 	// WarnOtherTags is for a duplicate whose tags differ from those that are stored.
 	WarnOtherTags = "the events were written before, with other tags, which stay; give new events new ids"
+	// WarnNoIDs is for an append that has come through a proxy, and that a repetition would store again.
+	WarnNoIDs = "the append has come through a proxy, which may make its sender repeat it; " +
+		"give each event an id, or send Idempotency-Key"
+	// WarnStillServed is for the erasure of a store that most of its nodes have not carried out.
+	WarnStillServed = "most of the store's nodes have not carried out the erasure; until they have, they may serve " +
+		"its events and take writes that are lost, so do not reuse the name yet"
 	// WarnEraseAgain is for the erasure of a store that has changed nothing, so that its request id is not recorded.
 	WarnEraseAgain = "the store was erased before, so the key is not remembered, and a repetition would erase a " +
 		"later store of the name; send the incarnation"
@@ -211,6 +220,30 @@ func ofType(h map[string]string) string {
 	sent, declared := h["content-type"], h["ce-datacontenttype"]
 	if sent != "" && declared != "" && mediaTypeOf(sent) != mediaTypeOf(declared) {
 		return warnOtherType
+	}
+	return ""
+}
+
+// ofBinary returns the warning for what has become of the id and the body of a CloudEvent in binary mode, or "".
+func ofBinary(e *api.NewEvent, h map[string]string, body []byte) string {
+	if id, given := h["ce-id"]; given && id == "" && h["nats-msg-id"] == "" {
+		return warnEmptyID
+	}
+	// Two bytes of Protobuf can look like that.
+	if h["content-type"] == "" && len(e.Data) > 0 && body[0] <= ' ' &&
+		strings.Trim(string(e.Data), "0123456789") == "" {
+		return warnSpaces
+	}
+	return ""
+}
+
+// ofID returns the warning for the id of a CloudEvent in structured mode, or "". raw is its JSON.
+func ofID(raw []byte) string {
+	switch {
+	case string(raw) == `""`:
+		return warnEmptyID
+	case bytes.ContainsAny(raw[:1], "{[tf"):
+		return warnOddID
 	}
 	return ""
 }

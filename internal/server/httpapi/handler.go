@@ -113,6 +113,7 @@ func (s *Server) serve(x *exchange, w http.ResponseWriter, r *http.Request) (err
 	if err := x.checkIncarnation(); err != nil {
 		return err
 	}
+	sent := payload
 	if x.caller.ofStreams() {
 		err := x.decode(len(payload), func() (err *api.Error) {
 			payload, err = x.narrow(payload)
@@ -122,6 +123,7 @@ func (s *Server) serve(x *exchange, w http.ResponseWriter, r *http.Request) (err
 			return x.refused(err)
 		}
 	}
+	x.weighProxy(r, sent)
 	streams := prefersStream(r.Header) && (follows(x.asked) || !strings.Contains(r.Header.Get("Accept"), ","))
 	if streams {
 		x.streams = true

@@ -71,7 +71,9 @@ func lastEventID(h http.Header, parameters url.Values) (id string) {
 		delete(parameters, name)
 	}
 	maps.DeleteFunc(parameters, func(name string, _ []string) bool { return strings.HasPrefix(name, "evs_") })
-	given = append(given, strings.Split(strings.Join(h["Last-Event-Id"], ","), ",")...)
+	for _, name := range []string{"X-Last-Event-Id", "Lasteventid", "Last_event_id", "Last-Event-Id"} {
+		given = append(given, strings.Split(strings.Join(h[name], ","), ",")...)
+	}
 	for _, value := range given {
 		// No message has the id 0-0, so it can only be a client's initial value.
 		if value = strings.TrimSpace(value); value != "" && value != "0-0" && !precedes(value, id) {

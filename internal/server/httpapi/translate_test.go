@@ -383,6 +383,12 @@ func TestTheLaterIDCounts(t *testing.T) {
 			t.Errorf("the header %s and the parameter %s give %s", c[0], c[1], got)
 		}
 	}
+	for _, name := range []string{"LastEventID", "Last_Event_ID", "X-Last-Event-ID"} {
+		h := http.Header{}
+		if h.Set(name, "1-2"); lastEventID(h, url.Values{}) != "1-2" {
+			t.Errorf("the header %s is dropped", name)
+		}
+	}
 }
 
 func TestOnlyOneKindOfLineBreakEndsAMessage(t *testing.T) {

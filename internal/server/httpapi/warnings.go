@@ -107,7 +107,7 @@ func (x *exchange) warningOf(r *http.Request, parameters url.Values, payload []b
 }
 
 // plusInName matches a query with a + in a value that is more likely to have a plus than a space.
-var plusInName = regexp.MustCompile(`(?i)(^|&)(id|source|tags|types|type_prefixes|stream_prefixes|prefix)=[^&]*\+`)
+var plusInName = regexp.MustCompile(`(?i)(^|&)(id|source|tags|types|type_prefixes|stream_prefixes|prefix|after)=[^&]*\+`)
 
 // hasSpaceInText reports whether one of the JSON's strings has a space.
 func hasSpaceInText(text string) bool {
@@ -194,6 +194,20 @@ func (x *exchange) warningOfWrite(r *http.Request, payload []byte) string {
 		}
 	}
 	return ""
+}
+
+// weighProxy keeps the leader from warning of a proxy if there is anything else to warn of, since a reply has only one
+// warning, and that one comes with every append. sent is the payload as the client has sent it.
+func (x *exchange) weighProxy(r *http.Request, sent []byte) {
+	switch {
+	case x.header[form.Proxied] == nil:
+	case x.warning != "" || x.caller.warning() != "":
+		delete(x.header, form.Proxied)
+	// Compat 0.4.0: its leaders do not warn, and for their sake the appends of a token for streams get ids here.
+	case x.server.cfg.Node.HasOldPeers() && x.header["nats-msg-id"] == nil && r.Header["Ce-Id"] == nil &&
+		!bytes.Contains(sent, []byte(`"id"`)):
+		x.warning = form.WarnNoIDs
+	}
 }
 
 // namesHistory reports whether the header Store-History asks for a check.

@@ -166,6 +166,10 @@ func TestEraseAStoreWhileANodeIsAway(t *testing.T) {
 
 		const all = "GONE[A-Z]+" // a fixed prefix makes the search fast
 		n3.Kill()
+		if res, err := x.cl.EraseStore(x.ctx, "alone", api.StoreEraseRequest{}); err != nil ||
+			!strings.Contains(res.Warning, "do not reuse the name") {
+			t.Errorf("the erasure of a store whose only node is away: %+v, %v", res, err)
+		}
 		for store := range tenants {
 			x.run(1, "store erase "+store, "n2  gone from every file\nn3  down",
 				"quorate store erased --wait 1m "+store)
