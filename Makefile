@@ -49,7 +49,7 @@ ETCD        := $(TOOLS)/etcd-$(shell awk '/etcd\/server\/v3/{print $$NF}' bench/
 # End-to-end tests make networks and disks of their own with these, look at the page, and check alert rules. A client in C is tested too.
 E2E_PROGRAMS := ip:iproute2 iptables:iptables nsenter:util-linux mkfs.ext4:e2fsprogs promtool:prometheus chromium:chromium
 # The manual's tutorial, recipes and examples use these.
-E2E_PROGRAMS += jq:jq curl:curl openssl:openssl node:nodejs rclone:rclone
+E2E_PROGRAMS += jq:jq curl:curl openssl:openssl node:nodejs rclone:rclone age:age
 # The recipes for proxies are tested too.
 E2E_PROGRAMS += /usr/sbin/nginx:nginx-light /usr/sbin/haproxy:haproxy
 # deploy/rollout.sh is tested with the real kubectl.
@@ -128,10 +128,11 @@ soak:: soak-virtual soak-processes ## All end-to-end tests, of both kinds, with 
 soak-virtual:: # A busy machine does not disturb virtual time, so these tests yield to the others.
 	cd $(E2E) && QUORATE_SOAK=1 $(IN_MEMORY) nice $(SIM_TEST) -p 1 -v -timeout 3h $(E2E_VIRTUAL)
 
+soak-processes: E2E_PROGRAMS += radosgw:radosgw ceph-mon:ceph-mon ceph-osd:ceph-osd
 soak-processes:: $(NATSCLI) e2e-programs
 	cd $(E2E) && QUORATE_SOAK=1 NATS_CLI=$(NATSCLI)/nats $(REAL_TEST) -v -timeout 90m $(E2E_REAL)
 	$(GO) test -count=1 -timeout 60m ./raftnode/wal -rapid.checks=2000
-	QUORATE_SOAK=1 $(GO) test -count=1 ./internal/backups/rewind
+	QUORATE_SOAK=1 $(GO) test -count=1 ./internal/backups/rewind ./internal/backups/bucket
 
 compat:: history ## Rolling restarts, and rolling upgrades from the last release and back, under traffic: many rounds, up to 1,000 stores. Some minutes.
 	cd $(E2E) && QUORATE_SOAK=1 QUORATE_COMPAT=1 $(REAL_TEST) -v -parallel 1 -timeout 30m -run 'TestRolling' $(E2E_REAL)

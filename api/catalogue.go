@@ -58,6 +58,9 @@ type CataloguedSettings struct {
 
 // ConfigRestoreRequest gives a cluster records from the backup of another. It changes none that the cluster has.
 type ConfigRestoreRequest struct {
+	// Origin is the id of the cluster that was backed up. The first one is recorded, provided that there is no store,
+	// and any other is refused from then on.
+	Origin string `json:"origin,omitempty"`
 	// Ended lists up to MaxStoreChanges names. Each is skipped if the cluster has had a store of that name.
 	Ended []EndedStore `json:"ended,omitempty"`
 	// Followers lists up to MaxStoreChanges followers of patterns. Each then owes all erasures of stores.
@@ -78,6 +81,9 @@ type EndedStore struct {
 func (r *ConfigRestoreRequest) Check() *Error {
 	if max(len(r.Ended), len(r.Followers)) > MaxStoreChanges {
 		return ErrTooLarge.With("ended and followers have at most %d entries each; split the request", MaxStoreChanges)
+	}
+	if len(r.Origin) > MaxStoreName {
+		return ErrTooLarge.With("origin has %d bytes; at most %d are allowed", len(r.Origin), MaxStoreName)
 	}
 	for i, e := range r.Ended {
 		if err := CheckStoreName(e.Store); err != nil {

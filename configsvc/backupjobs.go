@@ -15,7 +15,8 @@ import (
 // The last reports of all continuous backups are the only snapshot of backupJobStream. Its only event is there because
 // a snapshot needs one.
 const (
-	backupJobStream = "backup.jobs"
+	backupStreams   = "backup." // begins the names of streams that the projection skips
+	backupJobStream = backupStreams + "jobs"
 	eventBackupJobs = "BackupJobsBegun"
 )
 

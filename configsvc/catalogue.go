@@ -1,6 +1,7 @@
 package configsvc
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -87,6 +88,9 @@ func (x Catalogue) Restore(ctx context.Context, r api.ConfigRestoreRequest) (*ap
 	if err := x.s.Catchup(ctx, api.ReadOptions{}); err != nil {
 		return nil, err
 	}
+	if err := x.checkOrigin(ctx, r.Origin); err != nil {
+		return nil, err
+	}
 	for _, e := range r.Ended {
 		if err := x.restoreEnded(e); errors.Is(err, api.ErrWrongVersion) {
 			res.Skipped = append(res.Skipped, e.Store)
@@ -100,6 +104,33 @@ func (x Catalogue) Restore(ctx context.Context, r api.ConfigRestoreRequest) (*ap
 		}
 	}
 	return res, x.s.Catchup(ctx, api.ReadOptions{})
+}
+
+// originStream has one event if the cluster was restored from a backup. Its data is the id of that backup's cluster.
+const originStream = backupStreams + "origin"
+
+// checkOrigin keeps a restore out of a cluster that is in use for something else.
+func (x Catalogue) checkOrigin(ctx context.Context, origin string) *api.Error {
+	if origin == "" {
+		return nil
+	}
+	config, data := x.s.store.Load(), []byte(origin)
+	page, err := config.ReadStream(ctx, originStream, api.ReadStreamRequest{Limit: 1})
+	switch {
+	case err == nil && bytes.Equal(page.Events[0].DataBase64, data):
+	case err == nil:
+		return api.ErrStoreNotEmpty.With("the cluster was restored from the backup of another cluster, %.64q",
+			page.Events[0].DataBase64)
+	case !errors.Is(err, api.ErrStreamNotFound):
+	case x.s.Count() > 0:
+		return api.ErrStoreNotEmpty.With("the cluster has stores that are not from this backup")
+	default:
+		_, err = config.Append(&replica.Append{
+			Stream: originStream, Expected: api.ExpectNoStream,
+			Events: []api.NewEvent{{Type: "RestoreBegun", DataBase64: data}},
+		})
+	}
+	return err
 }
 
 // restoreEnded creates and deletes the store in one transaction, so that no node ever opens it.

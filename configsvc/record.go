@@ -81,7 +81,7 @@ func (p *projection) apply(e api.Event) error {
 	if e.Stream == rosterStream {
 		return p.applyRoster(e)
 	}
-	if e.Stream == backupJobStream {
+	if strings.HasPrefix(e.Stream, backupStreams) {
 		p.position = e.Position
 		return nil
 	}

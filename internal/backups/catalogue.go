@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"os"
+	"path/filepath"
 	"time"
 
 	"github.com/quorate/quorate/client"
@@ -40,6 +42,17 @@ func (c *cataloguer) write(ctx context.Context, erasures func(store string) uint
 	} else if isDamage && bad.Err != archive.ErrMissing {
 		c.Warn("the catalogue is written anew: %v", bad)
 	}
+	if !isDamage && cat.Cluster != c.survey.Who.Cluster {
+		if len(c.covered) == 0 { // as when a timer runs before the restore
+			c.Warn("the catalogue stays that of cluster %s, since this one has no store", cat.Cluster)
+			return nil
+		}
+		dir, aside := string(c.folder), archive.CatalogueOf(cat.Cluster)
+		c.Warn("the folder has the backup of another cluster, whose catalogue is kept as %s; give each its own", aside)
+		if err := os.Rename(filepath.Join(dir, archive.CatalogueFile), filepath.Join(dir, aside)); err != nil {
+			return err
+		}
+	}
 	if isDamage || cat.Cluster != c.survey.Who.Cluster {
 		cat, config = archive.NewCatalogue(c.survey.Who.Cluster), archive.Config{}
 	}
@@ -57,9 +70,11 @@ func (c *cataloguer) write(ctx context.Context, erasures func(store string) uint
 		switch {
 		case covered:
 			l.Tip = mark
-		case l.Deleted.IsZero() && l.Tip == client.BackupMark{}:
+		case !l.Deleted.IsZero():
+			l.Until = cmp.Or(l.Until, cat.CoverOf(key.Store))
+		case l.Tip == (client.BackupMark{}):
 			behind[key.Store] = l.Created
-		case l.Deleted.IsZero():
+		default:
 			behind[key.Store] = cmp.Or(cat.CoverOf(key.Store), l.Created)
 		}
 		if covered && l.Deleted.IsZero() && erasures(key.Store) != l.Listed ||

@@ -24,7 +24,7 @@ type restoreCmd struct {
 	File     []string `arg:"" optional:"" sep:"none" help:"The backup file, whose parts are found automatically; a folder or a bucket of backup --all; or - for standard input. For --up-to, the backups from before and after that point."`
 	From     string   `type:"name" help:"The store's name in the folder or the bucket. Default: STORE." placeholder:"NAME" env:"-"`
 	All      string   `help:"Restore a whole cluster into an empty one, from this folder or from s3://BUCKET/PREFIX. An interrupted run resumes." placeholder:"SOURCE" env:"-"`
-	Stores   []string `type:"name" help:"With --all: only the stores of these names or patterns, such as 'tenant-*'. Repeatable." placeholder:"PATTERN" env:"-"`
+	Stores   []string `sep:"none" type:"name" help:"With --all: only the stores of these names or patterns, such as 'tenant-*'. Repeatable." placeholder:"PATTERN" env:"-"`
 	Identity []string `sep:"none" help:"A file with the private key of an encrypted backup. Repeatable." placeholder:"FILE" env:"QUORATE_IDENTITY"`
 	UpTo     string   `help:"Restore the store as it was at a time, such as '2026-03-04 14:00', or at a position. A time without a zone is local." placeholder:"TIME|POSITION" env:"-"`
 	Check    bool     `help:"Only verify the backup, and show what would be restored. Needs no cluster, and does not touch STORE."`

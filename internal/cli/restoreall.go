@@ -12,6 +12,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/backups/archive"
 	"github.com/quorate/quorate/internal/backups/restore"
 	"github.com/quorate/quorate/internal/backups/rewind"
 	"github.com/quorate/quorate/internal/base/english"
@@ -19,6 +20,9 @@ import (
 
 // restoreAll restores a whole cluster, or checks its backup.
 func (c *restoreCmd) restoreAll(e *env, point *rewind.Point) error {
+	if len(c.Stores) > 0 { // kong would take an empty value for no flag
+		c.Stores = strings.Split(strings.ReplaceAll(strings.Join(c.Stores, ","), " ", ""), ",")
+	}
 	request := restore.Request{Stores: c.Stores, Point: point, Config: true}
 	for _, pattern := range c.Stores {
 		if err := api.CheckPattern(pattern); err != nil {
@@ -91,6 +95,13 @@ func (c *restoreCmd) checkSource(s *restore.Source) error {
 
 // warnOfSource says what the backup cannot know.
 func warnOfSource(s *restore.Source, warn func(format string, args ...any)) {
+	if len(s.Others) > 0 {
+		warn("warning: another cluster has written to the folder before; to restore that one, rename %s to %s",
+			someOf(s.Others), archive.CatalogueFile)
+	}
+	if s.Expired {
+		warn("warning: --up-to is longer ago than --keep-for, so objects from then may have been pruned")
+	}
 	switch {
 	case s.Catalogue == nil:
 		warn("warning: the backup has no catalogue, as those of 0.4.0 do not; it has no users or settings, and every " +

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"time"
 
@@ -30,10 +31,13 @@ func (c *restoreCmd) open(e *env, point *rewind.Point) (_ *restore.Opened, done 
 	}
 	for _, path := range c.File {
 		dir, _ := filepath.Abs(path) // an error surfaces when the file is opened
-		if !backups.IsFolder(dir) {
+		_, isFull := archive.ParseFull("store/" + filepath.Base(dir))
+		if isFull {
 			dir = filepath.Dir(dir)
+		} else if entries, _ := os.ReadDir(dir); len(entries) > 0 {
+			_, isFull = archive.ParseFull("store/" + entries[len(entries)-1].Name())
 		}
-		if path != "-" && hasLog(filepath.Dir(dir)) {
+		if isFull && hasLog(filepath.Dir(dir)) {
 			return nil, nil, usagef("%s is part of a continuous backup, and lacks its later writes and erasures; "+
 				"give %s --from %s", path, filepath.Dir(dir), filepath.Base(dir))
 		}
@@ -61,7 +65,7 @@ func (c *restoreCmd) openFiles(e *env, files *backups.Reader, point *rewind.Poin
 		o.Warnings = append(o.Warnings, "skipped "+bad.Error())
 	}
 	if c.File[0] != "-" {
-		restore.Consult(e.ctx, o)
+		restore.Consult(e.ctx, o, point == nil && backups.IsFolder(c.File[0]))
 	}
 	return o, nil
 }

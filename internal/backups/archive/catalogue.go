@@ -34,6 +34,9 @@ type Life struct {
 	Settled bool `json:"settled,omitempty"`
 	Partial bool `json:"partial,omitempty"`
 
+	// Until is, for a deleted store, a time by which every acknowledged write is in the backup.
+	Until time.Time `json:"until,omitzero"`
+
 	// The rest is only for a continuous backup.
 	Base    *Base             `json:"base,omitempty"`    // nil until the store has a backup
 	Tip     client.BackupMark `json:"tip,omitzero"`      // the newest state that sections reach from Base

@@ -25,6 +25,9 @@ type PublicKeys struct {
 // ParsePublicKeys takes public keys of age, and the names of files that list such keys.
 func ParsePublicKeys(given []string) (keys PublicKeys, _ error) {
 	for _, text := range given {
+		if strings.HasPrefix(text, "age1") {
+			text = strings.Join(strings.FieldsFunc(text, func(r rune) bool { return r == ',' || r <= ' ' }), "\n")
+		}
 		if !strings.HasPrefix(text, "age1") && !isPrivate(text) {
 			file, err := readKeyFile(text)
 			if err != nil {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sort"
 	"time"
@@ -23,21 +24,22 @@ const Workers = 16
 
 // ListLog lists the log, which is empty unless the bucket has a continuous backup.
 func (r Reader) ListLog(ctx context.Context) (*Log, error) {
-	var names []string
+	sizes := make(map[string]int64)
 	for o, err := range r.Bucket.List(ctx, LogFolder) {
 		if err != nil {
 			return nil, err
 		}
-		names = append(names, o.Name)
+		sizes[o.Name] = o.Size
 	}
-	return r.LogOf(names), nil
+	return r.LogOf(sizes), nil
 }
 
-// LogOf returns the log among the named objects.
-func (r Reader) LogOf(names []string) *Log {
+// LogOf returns the log among the objects, whose sizes are given by name.
+func (r Reader) LogOf(sizes map[string]int64) *Log {
 	l := &Log{Reader: r}
-	for _, name := range names {
+	for name, size := range sizes {
 		if e, ok := ParseEntry(name); ok {
+			e.Size = size
 			l.Entries = append(l.Entries, e)
 		}
 	}
@@ -66,7 +68,9 @@ type State struct {
 	Changes    Changes   // those of Last, unless that is a catalogue
 	Configs    []string  // the objects that make up its Config, in order
 	Configured time.Time // see Index
-	Damage     []*Damage // the objects between that could not be read
+	KeepFor    time.Duration
+	Sizes      map[string]int64 // of the objects that it needs, apart from Last
+	Damage     []*Damage        // the objects between that could not be read
 	// Lost are those among Damage whose changes are unknown. Point is then from before the first of them.
 	Lost []string
 }
@@ -97,6 +101,7 @@ func (l *Log) StateAfter(ctx context.Context, entries []Entry) (*State, error) {
 			return nil, err
 		}
 		s := &State{Catalogue: NewCatalogue(x.Cluster), From: e, Changes: Changes{Previous: x.Previous}}
+		s.Sizes = make(map[string]int64)
 		s.add(e, x)
 		slices.Reverse(chain)
 		return s, l.replay(ctx, s, chain[1:])
@@ -179,7 +184,8 @@ func (s *State) add(e Entry, x *Index) {
 	} else {
 		s.Configured = x.Configured
 	}
-	if s.Last = e; x.hasConfig() {
+	maps.Copy(s.Sizes, x.Log)
+	if s.Last, s.KeepFor = e, time.Duration(x.KeepForMS)*time.Millisecond; x.hasConfig() {
 		s.Configs = append(s.Configs, e.Name)
 	}
 }

@@ -1,6 +1,6 @@
 // Package archive is the format of a whole cluster's backup: its catalogue, and the objects of a continuous one.
 //
-//	STORE/TIME.backup[.age]            a full backup
+//	STORE/TIME.full[.age]              a full backup
 //	_log.packs/TIME-WRITER.pack        one round: a section for each store that has changed
 //	_log.packs/TIME-WRITER.catalogue   all that the earlier objects of the log add up to
 //	cluster.catalogue                  instead of the log, in a folder of full backups and parts
@@ -9,6 +9,7 @@
 package archive
 
 import (
+	"net/url"
 	"regexp"
 	"time"
 )
@@ -19,11 +20,14 @@ const LogFolder = "_log.packs"
 // CatalogueFile is the catalogue of a folder that has no log.
 const CatalogueFile = "cluster.catalogue"
 
+// CatalogueOf names a CatalogueFile that another cluster's has replaced.
+func CatalogueOf(cluster string) string { return "cluster-" + url.PathEscape(cluster) + ".catalogue" }
+
 const timeLayout = "20060102T150405.000Z"
 
 var (
 	logForm  = regexp.MustCompile(`^_log\.packs/(\d{8}T\d{6}\.\d{3}Z)-(\w+)\.(pack|catalogue)$`)
-	fullForm = regexp.MustCompile(`^[\w-]+/(\d{8}T\d{6}\.\d{3}Z)\.backup(\.age)?$`)
+	fullForm = regexp.MustCompile(`^[\w-]+/(\d{8}T\d{6}\.\d{3}Z)\.full(\.age)?$`)
 )
 
 // Entry is an object of the log, as its name describes it.
@@ -32,6 +36,7 @@ type Entry struct {
 	Time   time.Time
 	Writer string // identifies the process
 	Whole  bool   // it is a catalogue
+	Size   int64  // is not in the name
 }
 
 // NewEntry names an object of the log.
@@ -41,7 +46,7 @@ func NewEntry(at time.Time, writer string, whole bool) Entry {
 		kind = ".catalogue"
 	}
 	at = at.UTC().Truncate(time.Millisecond)
-	return Entry{LogFolder + "/" + at.Format(timeLayout) + "-" + writer + kind, at, writer, whole}
+	return Entry{LogFolder + "/" + at.Format(timeLayout) + "-" + writer + kind, at, writer, whole, 0}
 }
 
 // ParseEntry reverses NewEntry.
@@ -51,12 +56,13 @@ func ParseEntry(name string) (_ Entry, ok bool) {
 		return Entry{}, false
 	}
 	at, err := time.Parse(timeLayout, m[1])
-	return Entry{name, at, m[2], m[3] == "catalogue"}, err == nil
+	return Entry{name, at, m[2], m[3] == "catalogue", 0}, err == nil
 }
 
-// FullName names a full backup of the store's state at a time.
+// FullName names a full backup of the store's state at a time. The suffix keeps it from passing for the newest state,
+// which a file in a folder without a log is.
 func FullName(store string, at time.Time, encrypted bool) string {
-	name := store + "/" + at.UTC().Format(timeLayout) + ".backup"
+	name := store + "/" + at.UTC().Format(timeLayout) + ".full"
 	if encrypted {
 		name += ".age"
 	}

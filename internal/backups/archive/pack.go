@@ -40,7 +40,11 @@ type Index struct {
 	Point      time.Time            `json:"point,omitzero"` // see Catalogue, as for the next two
 	Behind     map[string]time.Time `json:"behind,omitempty"`
 	Recipients []string             `json:"recipients,omitempty"`
-	Configured time.Time            `json:"configured,omitzero"` // when the Config was last read
+	Configured time.Time            `json:"configured,omitzero"`   // when the Config was last read
+	KeepForMS  int64                `json:"keep_for_ms,omitempty"` // of its writer
+	// Log has the sizes of earlier objects of the log: in a pack of the previous one, and in a catalogue of all that
+	// its stores need.
+	Log map[string]int64 `json:"log,omitempty"`
 	Changes
 	// Earlier repeats the changes of the previous object, so that losing one object loses nothing but its sections.
 	Earlier *Changes `json:"earlier,omitempty"`

@@ -180,7 +180,9 @@ func (s *Survey) reconcile(c *Catalogue, now time.Time) (changed []*Life) {
 			}
 			if !l.Created.Equal(k.Created) || !l.Deleted.Equal(k.Deleted) || !l.Erased.Equal(k.Erased) {
 				l.Created, l.Deleted, l.Erased, l.Settled, l.Partial = k.Created, k.Deleted, k.Erased, false, false
-				changed = append(changed, l)
+				if changed = append(changed, l); l.Deleted.IsZero() {
+					l.Until = time.Time{}
+				}
 			}
 		}
 	}

@@ -164,6 +164,23 @@ func TestAFailingServiceIsExplained(t *testing.T) {
 	}
 }
 
+func TestOnlyS3CountsAsSuccess(t *testing.T) {
+	s := testbucket.Start(t)
+	b := open(t, s, "/prod")
+	for _, body := range []string{"<html>Sign in</html>", "<?xml version='1.0'?><Error><Code>Busy</Code></Error>"} {
+		s.Fail(func(w http.ResponseWriter, _ *http.Request, _ http.Handler) { io.WriteString(w, body) })
+		if b.Put(t.Context(), "a", section([]byte("x"))) == nil {
+			t.Errorf("an upload is answered with %s, and succeeds", body)
+		}
+		var last error
+		for _, last = range b.List(t.Context(), "") {
+		}
+		if last == nil && strings.HasPrefix(body, "<html") {
+			t.Errorf("%s passes for an empty list", body)
+		}
+	}
+}
+
 func TestNamesOfBuckets(t *testing.T) {
 	for _, row := range []struct{ url, endpoint, want string }{
 		{"s3://bucket", "", "s3://bucket"},

@@ -113,7 +113,8 @@ func (f Folder) Delete(_ context.Context, names []string) error {
 		if err := os.Remove(f.path(name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
-		if dir := path.Dir(name); dir != "." {
+		dir := path.Dir(name)
+		if info, err := os.Lstat(f.path(dir)); err == nil && info.IsDir() && dir != "." { // a link must stay
 			os.Remove(f.path(dir)) // fails unless it is empty
 		}
 	}

@@ -55,7 +55,7 @@ func (c S3Config) Name() (string, error) {
 
 func (c S3Config) parse() (s *S3, endpoint *url.URL, err error) {
 	s = new(S3)
-	bucket, prefix, _ := strings.Cut(c.URL[len(scheme):], "/")
+	bucket, prefix, _ := strings.Cut(strings.TrimSpace(c.URL[len(scheme):]), "/")
 	folders := strings.FieldsFunc(prefix, func(r rune) bool { return r == '/' })
 	if s3utils.CheckValidBucketName(bucket) != nil || strings.ContainsAny(c.URL, "@?#") ||
 		strings.Contains(bucket, ":") || slices.Contains(folders, ".") || slices.Contains(folders, "..") {
@@ -125,7 +125,7 @@ func (c S3Config) credentials() (*credentials.Credentials, error) {
 	return file, nil
 }
 
-func (c S3Config) transport() (*http.Transport, error) {
+func (c S3Config) transport() (http.RoundTripper, error) {
 	stall := cmp.Or(c.Stall, 30*time.Second)
 	t := &http.Transport{
 		Proxy: http.ProxyFromEnvironment, MaxIdleConnsPerHost: 32, DisableCompression: true,
@@ -148,8 +148,23 @@ func (c S3Config) transport() (*http.Transport, error) {
 			return nil, fmt.Errorf("AWS_CA_BUNDLE: %s has no certificate in PEM", path)
 		}
 	}
-	return t, nil
+	return noPages{t}, nil
 }
+
+// noPages refuses a web page that comes with status 200, as from a proxy. The library takes it for an empty list.
+type noPages struct{ http.RoundTripper }
+
+func (t noPages) RoundTrip(r *http.Request) (*http.Response, error) {
+	res, err := t.RoundTripper.RoundTrip(r)
+	if err == nil && res.StatusCode == http.StatusOK && res.Header.Get("ETag") == "" &&
+		strings.HasPrefix(res.Header.Get("Content-Type"), "text/html") {
+		res.Body.Close()
+		return nil, errNotS3
+	}
+	return res, err
+}
+
+var errNotS3 = errors.New("the answer is not that of an S3 service; check AWS_ENDPOINT_URL, and any proxy")
 
 // progressing is a connection that fails once nothing has moved for a while, however long a transfer takes.
 type progressing struct {
@@ -206,8 +221,11 @@ func (s *S3) failed(doing, name string, err error) error {
 
 // Put implements Bucket. It sends an MD5 sum, which every service checks, whereas some refuse newer checksums.
 func (s *S3) Put(ctx context.Context, name string, data *io.SectionReader) error {
-	_, err := s.client.Client.PutObject(ctx, s.bucket, s.prefix+name, io.NewSectionReader(data, 0, data.Size()),
+	info, err := s.client.Client.PutObject(ctx, s.bucket, s.prefix+name, io.NewSectionReader(data, 0, data.Size()),
 		data.Size(), minio.PutObjectOptions{SendContentMd5: true, DisableContentSha256: true})
+	if err == nil && info.ETag == "" {
+		err = errNotS3
+	}
 	return s.failed("write", name, err)
 }
 

@@ -74,7 +74,7 @@ func (s *site) upkeep(p *Process, horizon time.Time) {
 		p.KeepFor, p.FullEvery = p.point.Sub(horizon), 0
 	}
 	p.beginUpkeep(s.ctx)
-	check(p.work(s.ctx, time.Time{}, p.tasks.idle))
+	check(p.work(s.ctx, nil, p.tasks.idle))
 	p.KeepFor, p.FullEvery = s.KeepFor, s.FullEvery
 }
 

@@ -5,6 +5,7 @@
 package continuous
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -66,17 +67,27 @@ func New(c Config) *Process {
 // Refusal is an error that running for longer cannot fix.
 type Refusal struct{ error }
 
-// Follow backs up until ctx is done. It returns only a Refusal, and waits out any other error.
-func (p *Process) Follow(ctx context.Context) error {
-	ctx, cancel := context.WithCancel(ctx)
+// lastRound is how long a process that is asked to stop may take for its last round.
+const lastRound = 5 * time.Second
+
+// Follow backs up until asked is done, and then runs a last round. It waits out any error but a Refusal.
+func (p *Process) Follow(asked context.Context) error {
+	ctx, cancel := context.WithCancel(context.WithoutCancel(asked))
+	defer context.AfterFunc(asked, func() { watch.Pause(ctx, lastRound); cancel() })()
 	var reporting sync.WaitGroup
 	defer p.stop(cancel, &reporting)
 	reporting.Go(func() { p.reportAlways(ctx) })
-	for ctx.Err() == nil {
-		began := time.Now()
+	for {
+		began, isLast := time.Now(), asked.Err() != nil
 		err := p.round(ctx, began.Add(min(p.Every, max(3*time.Second, p.Every/2))))
-		if errors.As(err, new(Refusal)) {
+		if conn := p.Client.Conn(); conn.IsClosed() && !isLast {
+			return Refusal{fmt.Errorf("the connection to the cluster is closed for good: %w",
+				cmp.Or(conn.LastError(), err))}
+		} else if errors.As(err, new(Refusal)) {
 			return err
+		} else if isLast {
+			p.Log.Info("stopped", "recovery_point", p.Status().RecoveryPoint)
+			return nil
 		}
 		pause := p.Every
 		if p.failed(ctx, err); err != nil {
@@ -84,9 +95,11 @@ func (p *Process) Follow(ctx context.Context) error {
 		} else if time.Since(p.upkeep.began) >= p.FullEvery/48 {
 			p.beginUpkeep(ctx)
 		}
-		p.work(ctx, began.Add(pause), func() bool { return false })
+		between, end := context.WithDeadline(asked, began.Add(pause))
+		p.failed(ctx, p.work(ctx, between.Done(), func() bool { return false }))
+		<-between.Done()
+		end()
 	}
-	return nil
 }
 
 // mostRounds bounds the rounds of Once. A store may need one to find that it has diverged, one for its full backup, and
@@ -104,7 +117,7 @@ func (p *Process) Once(ctx context.Context) error {
 		}
 		if !p.wantsRound() && p.upkeep.began.IsZero() {
 			p.beginUpkeep(ctx)
-			p.work(ctx, time.Time{}, p.tasks.idle)
+			p.work(ctx, nil, p.tasks.idle)
 			if err := p.publish(ctx); err != nil {
 				return err
 			}
@@ -117,7 +130,9 @@ func (p *Process) Once(ctx context.Context) error {
 	if p.Expect != nil {
 		err = errors.Join(err, p.report(ctx))
 	}
-	if s := p.Status(); s.Stuck > 0 {
+	if s := p.Status(); s.Stuck == 0 && s.Behind > 0 {
+		return errors.Join(fmt.Errorf("%s not backed up; run it again", english.Are(s.Behind, "store")), err)
+	} else if s.Stuck > 0 {
 		first := s.StuckStores[0]
 		return errors.Join(fmt.Errorf("%d of %s failed; the first is %s: %s",
 			s.Stuck, english.Count(s.Stores, "store"), first.Store, first.Reason), err)
@@ -140,11 +155,13 @@ func (p *Process) round(ctx context.Context, deadline time.Time) error {
 	if err := p.look(ctx); err != nil {
 		return err
 	}
-	done := p.tasks.quick.idle
-	if deadline.IsZero() {
-		done = p.tasks.idle
+	done, until := p.tasks.idle, ctx
+	if !deadline.IsZero() {
+		limited, cancel := context.WithDeadline(ctx, deadline)
+		defer cancel()
+		done, until = p.tasks.quick.idle, limited
 	}
-	if err := p.work(ctx, deadline, done); err != nil {
+	if err := p.work(ctx, until.Done(), done); err != nil {
 		return err
 	}
 	return p.publish(ctx)
@@ -228,7 +245,7 @@ func (p *Process) resume(ctx context.Context) error {
 	for _, bad := range state.Damage {
 		p.Log.Error("an object is lost, so the stores that may need it get full backups", "object", bad)
 	}
-	p.warnOfKept(ctx)
+	p.logSettings(ctx)
 	return nil
 }
 
@@ -237,18 +254,20 @@ func (p *Process) beginEmpty(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if _, isFull := archive.ParseFull(o.Name); isFull || o.Name == archive.CatalogueFile {
-			return Refusal{fmt.Errorf("%s has backups that are not continuous, such as %s; "+
-				"give an empty folder or prefix",
-				p.Bucket, o.Name)}
+		if _, isFull := archive.ParseFull(o.Name); isFull || o.Name == archive.CatalogueFile ||
+			strings.HasSuffix(o.Name, "Z.backup") && strings.Count(o.Name, "/") == 1 {
+			return Refusal{fmt.Errorf("%s has no continuous backup, but other backups such as %s; "+
+				"give an empty folder or prefix", p.Bucket, o.Name)}
 		}
 	}
 	p.catalogue = archive.NewCatalogue(p.survey.Who.Cluster)
-	p.warnOfKept(ctx)
+	p.logSettings(ctx)
 	return nil
 }
 
-func (p *Process) warnOfKept(ctx context.Context) {
+func (p *Process) logSettings(ctx context.Context) {
+	p.Log.Info("backing up", "cluster", p.catalogue.Cluster, "encrypted", len(p.Keys.Names) > 0, "keep_for",
+		p.KeepFor.String())
 	if p.KeepFor == 0 {
 		p.Log.Warn("without --keep-for nothing is deleted, so erased data stays in the backup")
 	} else if p.Bucket.KeepsDeleted(ctx) {
@@ -256,19 +275,11 @@ func (p *Process) warnOfKept(ctx context.Context) {
 	}
 }
 
-// work runs tasks until done returns true, or until the deadline if there is one.
-func (p *Process) work(ctx context.Context, deadline time.Time, done func() bool) error {
-	var passed <-chan time.Time
-	if !deadline.IsZero() {
-		timer := time.NewTimer(time.Until(deadline))
-		defer timer.Stop()
-		passed = timer.C
-	}
+// work runs tasks until done returns true, or passed is closed.
+func (p *Process) work(ctx context.Context, passed <-chan struct{}, done func() bool) error {
 	for {
 		if p.log.isFull() {
 			if err := p.publish(ctx); err != nil {
-				p.failed(ctx, err)
-				watch.Pause(ctx, time.Until(deadline))
 				return err
 			}
 		}
@@ -279,7 +290,7 @@ func (p *Process) work(ctx context.Context, deadline time.Time, done func() bool
 		case result := <-p.tasks.results:
 			p.tasks.finish(result)
 		case <-passed:
-			return nil
+			return ctx.Err()
 		case <-ctx.Done():
 			return ctx.Err()
 		}

@@ -2,6 +2,7 @@ package continuous
 
 import (
 	"bytes"
+	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
@@ -22,6 +23,7 @@ import (
 	"github.com/quorate/quorate/internal/backups/archive"
 	"github.com/quorate/quorate/internal/backups/bucket"
 	"github.com/quorate/quorate/internal/backups/restore"
+	"github.com/quorate/quorate/internal/base/watch"
 	"github.com/quorate/quorate/internal/test/testbucket"
 	"github.com/quorate/quorate/internal/test/testcluster"
 	"github.com/quorate/quorate/quoratetest"
@@ -221,25 +223,30 @@ func TestDamageIsNamed(t *testing.T) {
 	}
 }
 
+// TestLostObjectsAreReplaced loses or truncates each object in turn, while the process runs or before it restarts.
 func TestLostObjectsAreReplaced(t *testing.T) {
-	for _, lost := range []string{"a/", ".pack", ".catalogue", ""} {
-		for _, restart := range []bool{false, true} {
-			t.Run(fmt.Sprint(lost, restart), func(t *testing.T) {
-				s := newSite(t, "a", "b")
+	for how := range 4 {
+		t.Run(fmt.Sprint(how), func(t *testing.T) {
+			s := newSite(t, "a", "b")
+			for i, objects := 0, 1; i < objects; i++ {
+				s.Bucket = bucket.Folder(t.TempDir())
 				p := s.start()
-				s.add("a", "s", "1")
 				s.fulls(p)
-				s.add("b", "s", "1")
-				s.round(p)
-				names := slices.Sorted(maps.Keys(s.objects()))
-				s.add("b", "s", "2")
-				s.round(p)
-				if names = slices.DeleteFunc(names,
-					func(name string) bool { return !strings.Contains(name, lost) }); lost != "" {
-					names = names[len(names)-1:]
+				for _, store := range []string{"b", "a", "b"} {
+					s.add(store, "s", "1")
+					if s.round(p); store == "a" {
+						p = s.start() // so a catalogue follows packs that are needed
+						s.round(p)
+					}
 				}
-				check(s.Bucket.Delete(s.ctx, names))
-				if restart && lost != "" {
+				all := s.objects()
+				name := slices.Sorted(maps.Keys(all))[i]
+				if objects = len(all); how&1 == 0 {
+					check(s.Bucket.Delete(s.ctx, []string{name}))
+				} else {
+					s.put(name, all[name][:len(all[name])/2])
+				}
+				if how&2 > 0 {
 					p = s.start()
 				}
 				s.round(p)
@@ -247,10 +254,57 @@ func TestLostObjectsAreReplaced(t *testing.T) {
 				s.round(p)
 				s.wantHeld("a", "b")
 				if r := s.all(nil); r.Err() != nil {
-					t.Errorf("%+v", r)
+					t.Errorf("without %s: %+v", name, r)
 				}
-			})
-		}
+			}
+		})
+	}
+}
+
+func TestPruningKeepsLinks(t *testing.T) {
+	s := newSite(t, "a")
+	check(os.Symlink(t.TempDir(), filepath.Join(s.Bucket.String(), archive.LogFolder)))
+	p := s.start()
+	for range 2 {
+		s.add("a", "s", "1")
+		s.fulls(p)
+		s.round(p)
+	}
+	before := len(s.objects())
+	if s.upkeep(p, p.point.Add(-time.Microsecond)); len(s.objects()) >= before {
+		t.Error("nothing is pruned")
+	}
+	s.wantHeld("a")
+}
+
+func TestAProcessThatStopsRunsALastRound(t *testing.T) {
+	s := newSite(t, "a")
+	s.Every = time.Hour
+	ctx, stop := context.WithCancel(s.ctx)
+	p, ended := New(s.Config), make(chan error)
+	go func() { ended <- p.Follow(ctx) }()
+	check(watch.Poll(ctx, time.Millisecond, func() bool { return p.Status().Ready }))
+	s.add("a", "s", "1")
+	stop()
+	check(<-ended)
+	s.wantHeld("a")
+	s.Client.Conn().Close()
+	if err := New(s.Config).Follow(s.ctx); !errors.As(err, new(Refusal)) {
+		t.Errorf("without a connection: %v", err)
+	}
+}
+
+func TestADeletedStoreIsExactUntilItsLastRound(t *testing.T) {
+	s := newSite(t, "a")
+	p := s.start()
+	s.add("a", "s", "1")
+	s.round(p)
+	idle := time.Now().Truncate(time.Microsecond)
+	s.round(p)
+	must(s.Client.DeleteStore(s.ctx, "a", api.ConfigDeleteRequest{}))
+	s.round(p)
+	if o := must(s.one("a", idle)); !o.Covered.Equal(idle) || !o.Rewound.Before.Equal(idle) {
+		t.Errorf("at %v: %v, %+v", idle, o.Covered, o.Rewound)
 	}
 }
 
@@ -400,5 +454,11 @@ func TestARestoreIsRepeatable(t *testing.T) {
 	inUse.Client = quoratetest.Start(t, quoratetest.WithStores("other"))
 	if _, err := inUse.Run(s.ctx); err == nil || !strings.Contains(err.Error(), "needs an empty") {
 		t.Errorf("into a cluster that is in use: %v", err)
+	}
+	s.Client, s.Bucket = quoratetest.Start(t, quoratetest.WithStores("a")), bucket.Folder(t.TempDir())
+	check(s.start().Once(s.ctx))
+	inUse.Source, inUse.Client = must(s.open(time.Time{}, "*")), into
+	if _, err := inUse.Run(s.ctx); err == nil || !strings.Contains(err.Error(), "of another cluster") {
+		t.Errorf("into a cluster that was restored from a similar backup: %v", err)
 	}
 }

@@ -43,7 +43,8 @@ type object struct {
 }
 
 func (w *logWriter) resume(log *archive.Log, state *archive.State) {
-	w.last, w.changes, w.written = state.Last, state.Changes, log.Entries
+	w.last, w.changes = state.Last, state.Changes
+	w.written = append(log.LogOf(state.Sizes).Entries, state.Last)
 	w.newest = log.Entries[len(log.Entries)-1].Time
 }
 
@@ -106,7 +107,6 @@ func (p *Process) publish(ctx context.Context) error {
 			return err
 		}
 		o.data.Close()
-		w.written = append(w.written, o.Entry)
 	}
 	p.published()
 	return nil
@@ -121,7 +121,14 @@ func (w *logWriter) nextTime(point time.Time) time.Time {
 func (p *Process) writeCatalogue() error {
 	w := &p.log
 	e := archive.NewEntry(w.nextTime(p.point), w.writer, true)
-	if err := p.write(e, p.catalogue.Index(), p.survey.Config.Whole()); err != nil {
+	x, needed := p.catalogue.Index(), p.needs().since
+	x.Log = make(map[string]int64)
+	for _, e := range w.written {
+		if !e.Time.Before(needed) {
+			x.Log[e.Name] = e.Size
+		}
+	}
+	if err := p.write(e, x, p.survey.Config.Whole()); err != nil {
 		return err
 	}
 	w.changes, w.catalogued, w.packed, w.config = archive.Changes{Previous: w.changes.Previous}, e.Time, false, nil
@@ -178,7 +185,10 @@ func (p *Process) behind() map[string]time.Time {
 // write makes the object, and queues it for its upload.
 func (p *Process) write(e archive.Entry, x *archive.Index, config *archive.ConfigChange) error {
 	w, o := &p.log, &object{Entry: e}
-	x.Configured = p.survey.Config.Time
+	x.Configured, x.KeepForMS = p.survey.Config.Time, p.KeepFor.Milliseconds()
+	if !e.Whole {
+		x.Log = map[string]int64{w.last.Name: w.last.Size}
+	}
 	if x.Previous = w.last.Name; x.Previous != "" {
 		x.Earlier = new(w.changes)
 	}
@@ -186,7 +196,9 @@ func (p *Process) write(e archive.Entry, x *archive.Index, config *archive.Confi
 		o.data.Close()
 		return err
 	}
-	w.last, w.newest, w.changes, w.unsent = e, e.Time, x.Changes, append(w.unsent, o)
+	e.Size = o.data.Size()
+	w.last, w.newest, w.changes = e, e.Time, x.Changes
+	w.written, w.unsent = append(w.written, e), append(w.unsent, o)
 	return nil
 }
 

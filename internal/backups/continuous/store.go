@@ -57,6 +57,9 @@ func (p *Process) plan(point time.Time, heads map[string]api.Head) {
 	p.tasks.clear()
 	for key, l := range p.catalogue.Lives {
 		if !l.Deleted.IsZero() {
+			if s := p.stores[key]; s != nil && l.Base != nil && l.Until.IsZero() {
+				l.Until = cmp.Or(s.behind, previous)
+			}
 			if l.Base == nil || l.Settled || !l.Erased.IsZero() {
 				delete(p.stores, key)
 			} else if s := p.storeOf(l); !s.busy {

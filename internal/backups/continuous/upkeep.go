@@ -45,6 +45,18 @@ func (n *needs) add(b *archive.Base) {
 	}
 }
 
+// needs returns what the newest states of the stores refer to.
+func (p *Process) needs() needs {
+	n := needs{make(map[string]bool), p.log.nextTime(p.point)}
+	for _, s := range p.stores {
+		if s.Deleted.IsZero() {
+			n.add(s.Base)
+			n.add(s.next)
+		}
+	}
+	return n
+}
+
 // beginUpkeep starts the task, unless it is running. Everything must be published.
 func (p *Process) beginUpkeep(ctx context.Context) {
 	u := &p.upkeep
@@ -53,13 +65,12 @@ func (p *Process) beginUpkeep(ctx context.Context) {
 	}
 	// A clock that has jumped ahead must not expire the backup.
 	horizon := slices.MinFunc([]time.Time{p.point, time.Now()}, time.Time.Compare).Add(-p.KeepFor)
-	bases, keep := make(map[*store]*archive.Base), needs{make(map[string]bool), p.log.catalogued}
+	bases, keep := make(map[*store]*archive.Base), p.needs()
+	keep.add(&archive.Base{Since: p.log.catalogued})
 	for _, s := range p.stores {
 		if s.Deleted.IsZero() && s.Base != nil {
 			bases[s] = s.Base
-			keep.add(s.Base)
 		}
-		keep.add(s.next)
 	}
 	written := p.log.written
 	u.began, u.running = time.Now(), true
@@ -109,19 +120,18 @@ func (p *Process) list(ctx context.Context) (inventory, error) {
 func (p *Process) verify(has inventory, bases map[*store]*archive.Base, written []archive.Entry, since time.Time) {
 	var lost archive.Entry // the newest
 	kept := slices.DeleteFunc(slices.Clone(written), func(e archive.Entry) bool {
-		_, found := has[e.Name]
-		if !found && !e.Time.Before(since) {
+		isLost := has[e.Name] != e.Size
+		if isLost && !e.Time.Before(since) {
 			lost = e
 		}
-		return !found
+		return isLost
 	})
 	p.log.written = append(kept, p.log.written[len(written):]...)
 	affected := map[string][]string{}
 	for s, base := range bases {
-		size, found := has[base.Object]
 		switch {
 		case s.Base == nil || s.Base.Object != base.Object || !s.Deleted.IsZero():
-		case base.Object != "" && (!found || size != base.Size):
+		case base.Object != "" && has[base.Object] != base.Size:
 			affected[base.Object] = append(affected[base.Object], s.Store)
 			p.lose(s, time.Time{})
 		case lost.Name != "" && !base.Since.IsZero() && !base.Since.After(lost.Time):
@@ -144,7 +154,7 @@ func (p *Process) verify(has inventory, bases map[*store]*archive.Base, written 
 // prune deletes what no restore to the horizon or a later time needs, and what keep does not have. It spares
 // anything that is less than FullEvery older, which a process that it does not know of may need.
 func (p *Process) prune(ctx context.Context, has inventory, horizon time.Time, keep needs) error {
-	log := archive.Reader{Bucket: p.Bucket}.LogOf(slices.Collect(maps.Keys(has)))
+	log := archive.Reader{Bucket: p.Bucket}.LogOf(has)
 	cut, before := horizon.Add(-p.FullEvery), log.UpTo(horizon)
 	if len(before) == 0 {
 		return nil

@@ -30,9 +30,10 @@ type Cluster struct {
 	Progress func(*Result)
 	Warn     func(format string, args ...any)
 
-	target target
-	mu     sync.Mutex // guards result
-	result Result
+	target        target
+	mu            sync.Mutex // guards what follows
+	result        Result
+	warnedOfNewer bool
 }
 
 // Result is what a restore has done, or would do.
@@ -114,22 +115,32 @@ func (r *Result) Err() error {
 	return nil
 }
 
+// restoreStores lets a few stores fail for reasons that may pass, before it gives up on the others.
 func (c *Cluster) restoreStores(ctx context.Context) error {
-	return bucket.Each(ctx, c.Source.Stores, storeWorkers, func(s *Store) error {
+	var passing []error
+	err := bucket.Each(ctx, c.Source.Stores, storeWorkers, func(s *Store) error {
 		o, before, err := c.restoreStore(ctx, s)
-		if err != nil && mayPass(err) {
-			return fmt.Errorf("store %s: %w", s.Name, err)
-		}
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		if err == nil {
+		switch {
+		case err == nil:
 			c.noteRestored(s.Name, o, before)
-		} else {
+		case !mayPass(err):
 			c.noteFailed(s.Name, err)
+		default:
+			if passing = append(passing, fmt.Errorf("store %s: %w", s.Name, err)); len(passing) >= storeWorkers {
+				return passing[0]
+			}
+			c.Warn("%v", passing[len(passing)-1])
 		}
 		c.Progress(&c.result)
 		return nil
 	})
+	if err == nil && len(passing) > 0 {
+		err = fmt.Errorf("%s failed, so the users are not restored yet; to do without those, give --stores",
+			english.Count(len(passing), "store"))
+	}
+	return err
 }
 
 // mayPass reports whether the error is one of the cluster, the bucket or this machine, and not of a store's backup.
@@ -174,6 +185,12 @@ func (c *Cluster) noteRestored(store string, o *Opened, before bool) {
 	}
 	for _, warning := range o.Warnings {
 		c.Warn("store %s: %s", store, warning)
+	}
+	if o.Newer && !c.warnedOfNewer {
+		c.warnedOfNewer = true
+		c.Warn("warning: store %s has newer files than the catalogue, as after a run of 0.4.0; "+
+			"stores that were deleted "+
+			"or erased since the recovery point come back", store)
 	}
 	if o.Short != nil {
 		d := damaged(&r.Damage, o.Short)

@@ -1,6 +1,7 @@
 package restore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -67,15 +68,12 @@ func (c *Cluster) inspect(ctx context.Context) error {
 	if t.names = has.ByName(); s.Catalogue != nil && s.Catalogue.Cluster == has.Cluster {
 		return errors.New("this is the cluster that was backed up, and --all needs a new one; " + byItself)
 	}
-	records, err := ask(ctx, c, func(ctx context.Context, _ struct{}) ([]api.StoreRecord, error) {
-		return c.Client.Stores(ctx)
-	}, struct{}{})
-	if err != nil {
+	origin := api.ConfigRestoreRequest{Origin: cmp.Or(c.result.Cluster, "unknown")}
+	if _, err := ask(ctx, c, c.Client.RestoreConfig, origin); errors.Is(err, api.ErrStoreNotEmpty) {
+		refusal, _ := errors.AsType[*api.Error](err)
+		return fmt.Errorf("%s, and --all needs an empty one; check --server, or %s", refusal.Description, byItself)
+	} else if err != nil {
 		return err
-	}
-	if len(records) > 0 && !slices.ContainsFunc(records, s.hasOriginOf) {
-		return fmt.Errorf("the cluster has stores that are not from this backup, such as %s, and --all needs an empty "+
-			"one; check --server, or %s", records[0].Store, byItself)
 	}
 	t.users, t.followers = make(map[string]*api.UserPutRequest), make(map[string]*api.FollowerRecord)
 	for page := new(api.CatalogueResponse); !page.End; {
@@ -95,14 +93,6 @@ func (c *Cluster) inspect(ctx context.Context) error {
 			"one that is formed with --admin does not")
 	}
 	return nil
-}
-
-// hasOriginOf reports whether the store was created to restore one that the backup knows.
-func (s *Source) hasOriginOf(r api.StoreRecord) bool {
-	return slices.ContainsFunc(r.SameAs, func(same api.SameAs) bool {
-		key := archive.Key{Store: r.Store, Incarnation: same.Incarnation}
-		return s.Catalogue == nil || s.Catalogue.Lives[key] != nil
-	})
 }
 
 // restoreSettings sets those that are still at their defaults.

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/internal/backups"
 	"github.com/quorate/quorate/internal/backups/archive"
 	"github.com/quorate/quorate/internal/backups/bucket"
@@ -79,9 +80,13 @@ func (s *Source) listFolders(ctx context.Context) (map[string]*folder, error) {
 			return nil, err
 		}
 		store, file, _ := strings.Cut(o.Name, "/")
-		if _, isFull := archive.ParseFull(o.Name); isFull && strings.HasSuffix(file, ".age") {
-			return nil, fmt.Errorf("%s has a continuous backup without its folder %s; "+
-				"decrypt each store's newest file with age, and restore that", s.request.Bucket, archive.LogFolder)
+		if _, isFull := archive.ParseFull(o.Name); isFull {
+			return nil, fmt.Errorf("%s has a continuous backup without its folder %s, which has the newer writes, "+
+				"the erasures and the users; without it, only single files such as %s can be restored",
+				s.request.Bucket, archive.LogFolder, o.Name)
+		}
+		if file == "" && o.Name != archive.CatalogueFile && strings.HasSuffix(o.Name, ".catalogue") {
+			s.Others = append(s.Others, o.Name)
 		}
 		at, ok := backups.FullTime(file)
 		if !ok || api.CheckStoreName(store) != nil {
@@ -144,7 +149,7 @@ func (s *Source) checkFolder(o *Opened, name string, f *folder) (*archive.Life, 
 	case h.Cluster != c.Cluster && life == nil:
 		return nil, &LeftOut{Store: name, Reason: OtherCluster}
 	case h.Cluster == c.Cluster && c.Lives[key] == nil:
-		o.Warnings = append(o.Warnings, "the catalogue does not have it, so it may have been deleted or erased since")
+		o.Newer = true
 		return nil, nil
 	case life == nil:
 		return nil, why
@@ -154,13 +159,21 @@ func (s *Source) checkFolder(o *Opened, name string, f *folder) (*archive.Life, 
 	}
 	s.addErasures(o, key)
 	reaches := s.request.Point != nil && !s.request.Point.Follows(last)
-	if !reaches && last.Applied < life.Tip.Applied && last.Moment.Before(c.Point) {
+	if !reaches && lacksFiles(c, life, last) {
 		o.Short = &archive.Damage{Object: name + "/",
 			Err: fmt.Errorf("the files after %s are missing", filepath.Base(last.Name))}
 	} else if life.Deleted.IsZero() {
 		o.Covered = latest(o.Covered, c.CoverOf(name))
+	} else {
+		o.Covered = latest(o.Covered, life.Until)
 	}
+	o.Newer = last.Applied > life.Tip.Applied && last.Moment.After(c.Point)
 	return life, nil
+}
+
+// lacksFiles reports whether the catalogue has seen a later state than that of the file.
+func lacksFiles(c *archive.Catalogue, life *archive.Life, last *client.BackupFile) bool {
+	return last.Applied < life.Tip.Applied && last.Moment.Before(c.Point)
 }
 
 // localFolder returns the store's folder. From a bucket it downloads the files that may be needed.

@@ -35,7 +35,7 @@ func (s *Source) gather(ctx context.Context, log *archive.Log, lives []*archive.
 		if then := end.Lives[l.Key]; then != nil && then.Base != nil { // of another process, it may be the older base
 			t.begins, from = earliest(t.begins, then.Base.Mark.Time), t.beginWith(then.Base, from)
 			if t.tip = then.Tip.Time; !then.Deleted.IsZero() { // its last writes may have gone with it
-				t.covered = t.tip
+				t.covered = latest(t.tip, then.Until)
 			}
 		} else if l.Created.After(s.Catalogue.Point) {
 			s.LeftOut = append(s.LeftOut, LeftOut{l.Store, CreatedLater, l.Created})

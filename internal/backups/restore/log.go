@@ -33,6 +33,7 @@ func (s *Source) openLog(ctx context.Context, log *archive.Log) error {
 		return err
 	}
 	s.Catalogue, s.names = newest.Catalogue, newest.ByName()
+	s.Expired = !r.at().IsZero() && newest.KeepFor > 0 && time.Since(r.at()) > newest.KeepFor
 	for _, bad := range newest.Damage {
 		damaged(&s.Damage, bad).Unknown = slices.Contains(newest.Lost, bad.Object)
 	}

@@ -24,7 +24,12 @@ func (s *Source) One(ctx context.Context) (*Opened, error) {
 		return nil, ErrNoStore
 	}
 	o, err := s.Stores[0].Open(ctx)
-	if err != nil {
+	if s.Expired && (err == nil && o.Short != nil || errors.As(err, new(*archive.Damage))) {
+		if err == nil {
+			o.Close()
+		}
+		return nil, errors.New("--up-to is longer ago than --keep-for, and the objects from then have been pruned")
+	} else if err != nil {
 		return nil, err
 	}
 	bad := o.Short
@@ -45,8 +50,8 @@ func (s *Source) One(ctx context.Context) (*Opened, error) {
 }
 
 // Consult adds what the catalogue knows of a store whose files were named directly, if they are in the folder of a
-// whole cluster. Such a restore works even if the store was erased.
-func Consult(ctx context.Context, o *Opened) {
+// whole cluster. Such a restore works even if the store was erased. newest says that its newest state is meant.
+func Consult(ctx context.Context, o *Opened, newest bool) {
 	h := &o.Backup.Header
 	file, _ := filepath.Abs(o.Backup.Files[0].Name) // it has been opened
 	folder := bucket.Folder(filepath.Dir(filepath.Dir(file)))
@@ -59,6 +64,10 @@ func Consult(ctx context.Context, o *Opened) {
 		return
 	}
 	(&Source{Catalogue: c, names: c.ByName()}).addErasures(o, key)
+	if last := o.Backup.Files.Last(); newest && lacksFiles(c, c.Lives[key], last) {
+		o.Warnings = append(o.Warnings, "warning: the catalogue knows of later writes; the files after "+last.Name+
+			" are missing")
+	}
 	if at := c.Lives[key].Erased; !at.IsZero() {
 		o.Warnings = []string{fmt.Sprintf("warning: store %s was erased at %s, and this backup brings it back",
 			h.Store, rewind.Stamp(at.Truncate(time.Second)))}

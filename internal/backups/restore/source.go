@@ -47,6 +47,9 @@ type Source struct {
 	Damage   []Damage // as far as it is known before the stores are opened
 	// Earliest is the earliest time for which a continuous backup has every store.
 	Earliest time.Time
+	// Expired is set if the point is older than the backup was to be kept for.
+	Expired bool
+	Others  []string // the catalogues of other clusters that have written to the folder
 
 	request Request
 	names   map[string][]*archive.Life
@@ -109,7 +112,9 @@ type Opened struct {
 	// Covered is a time by which the state has every acknowledged write.
 	Covered time.Time
 	// Short is set if the backup has had a later state, which is lost.
-	Short    *archive.Damage
+	Short *archive.Damage
+	// Newer is set if the files are newer than the catalogue, as after an interrupted run or one of 0.4.0.
+	Newer    bool
 	Warnings []string
 
 	closers []func()
