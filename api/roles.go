@@ -131,6 +131,16 @@ func BackedUp(grants []Grant) (patterns []string) {
 	return slices.Compact(patterns)
 }
 
+// IncludesPatterns reports whether the patterns are sure to match every store that the others match.
+func IncludesPatterns(patterns, others []string) bool {
+	return !slices.ContainsFunc(others, func(other string) bool {
+		return !slices.ContainsFunc(patterns, func(pattern string) bool {
+			prefix, isOpen := strings.CutSuffix(pattern, "*")
+			return pattern == other || isOpen && strings.HasPrefix(other, prefix)
+		})
+	})
+}
+
 // MayBackUpUsers reports whether the grants allow a CatalogueRequest.
 func MayBackUpUsers(grants []Grant) bool {
 	return slices.ContainsFunc(grants, func(g Grant) bool {

@@ -79,6 +79,8 @@ type StoreErasedResponse struct {
 	FollowersUnknown string `json:"followers_unknown,omitempty"`
 	// Backup is the last backup that was reported for the name, if it is of an erased incarnation.
 	Backup *GoodBackup `json:"backup,omitempty"`
+	// Continuous are the destinations of the continuous backups whose stores include the name.
+	Continuous []string `json:"continuous,omitempty"`
 }
 
 // StoreErasuresRequest lists the erasures of the stores that the user sees, in their order.

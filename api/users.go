@@ -115,6 +115,8 @@ type WhoamiResponse struct {
 	Recoveries int `json:"recoveries,omitempty"`
 	// Time is the time by the answering node's clock.
 	Time time.Time `json:"time,omitzero"`
+	// Started is when that node started. The cluster has not gone back in time since then.
+	Started time.Time `json:"started,omitzero"`
 }
 
 // AdminUser is the user of a client that has one of the keys that the nodes were started with. No user record

@@ -32,6 +32,9 @@ type RestoreOptions struct {
 	// LeftOut is called with a summary of all erasures, right before the restore ends.
 	LeftOut func(LeftOut)
 
+	// WholeCluster says that the cluster is restored from the backup's one, and has its records of erased stores.
+	WholeCluster bool
+
 	// Subscriptions is called with the backup's subscriptions, apart from those that push. Consumers of patterns begin
 	// again at the first event if the store has another name than the backup's, if it replaces a store that was erased,
 	// or if they were retired. The others keep their positions.
@@ -255,7 +258,8 @@ func (r *restorer) end(ctx context.Context) error {
 	sum := &r.backup.Summary
 	q := api.RestoreRequest{
 		Step: api.RestoreEnd, Events: sum.Events, Keys: sum.Keys,
-		EventsDigest: sum.EventsDigest, KeysDigest: sum.KeysDigest, Restart: r.store.toRestart(ctx, &r.backup.Header),
+		EventsDigest: sum.EventsDigest, KeysDigest: sum.KeysDigest,
+		Restart: r.store.toRestart(ctx, &r.backup.Header, r.options),
 	}
 	_, err := r.step(ctx, q)
 	// Compat 0.4.0: its nodes do not know the field.

@@ -101,7 +101,7 @@ func (s *Store) deleteRetired(
 		len(h.Patterns) == 0 {
 		return subs, err
 	}
-	proof, err := s.replaced(ctx, h)
+	proof, err := s.replaced(ctx, h, o)
 	if err != nil {
 		return nil, err
 	}
@@ -128,7 +128,7 @@ func (s *Store) deleteRetired(
 
 // replaced returns nil if consumers may have the backup's events from a store of this name. Otherwise it returns the
 // proof of the erasure that has made them forget those, which is empty if the store has another name than the backup's.
-func (s *Store) replaced(ctx context.Context, h *BackupHeader) (*api.StoreErasedResponse, error) {
+func (s *Store) replaced(ctx context.Context, h *BackupHeader, o RestoreOptions) (*api.StoreErasedResponse, error) {
 	if s.name != h.Store {
 		return new(api.StoreErasedResponse), nil
 	}
@@ -140,7 +140,7 @@ func (s *Store) replaced(ctx context.Context, h *BackupHeader) (*api.StoreErased
 	}
 	// The incarnations of two clusters cannot be compared.
 	if cluster, err := s.client.clusterID(ctx); err != nil ||
-		cluster == h.Cluster && proof.Erasure.Incarnation < h.Incarnation {
+		(cluster == h.Cluster || o.WholeCluster) && proof.Erasure.Incarnation < h.Incarnation {
 		return nil, err
 	}
 	return proof, nil
@@ -156,13 +156,13 @@ func (s *Store) lacksEvents(consumer string, h *BackupHeader, proof *api.StoreEr
 }
 
 // toRestart returns the followers of patterns that the backup names, and that lack its events.
-func (s *Store) toRestart(ctx context.Context, h *BackupHeader) (names []string) {
+func (s *Store) toRestart(ctx context.Context, h *BackupHeader, o RestoreOptions) (names []string) {
 	if len(h.Patterns) == 0 {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, askPatience)
 	defer cancel()
-	proof, _ := s.replaced(ctx, h) // restartConsumers asks again, and reports an error
+	proof, _ := s.replaced(ctx, h, o) // restartConsumers asks again, and reports an error
 	for name, pattern := range h.Patterns {
 		if proof != nil && api.MatchStore(pattern, s.name) && s.lacksEvents(name, h, proof) {
 			names = append(names, name)
@@ -181,7 +181,7 @@ func (s *Store) restartConsumers(
 	if err != nil {
 		return err
 	}
-	proof, err := s.replaced(ctx, &b.Header)
+	proof, err := s.replaced(ctx, &b.Header, o)
 	if err != nil {
 		return err
 	}

@@ -35,12 +35,6 @@ func (x *BackupJobs) All() (jobs []api.BackupJob, _ error) {
 	return jobs, err
 }
 
-// MayReport reports whether a user who may back up these patterns covers the job.
-func MayReport(patterns []string, job *api.BackupJob) bool {
-	return slices.Contains(patterns, "*") ||
-		!slices.ContainsFunc(job.Stores, func(pattern string) bool { return !slices.Contains(patterns, pattern) })
-}
-
 // Report records the report of a user who may back up the patterns. This node must lead the config store.
 func (x *BackupJobs) Report(ctx context.Context, patterns []string, r api.BackupJob) *api.Error {
 	x.turn.Lock()
@@ -55,7 +49,7 @@ func (x *BackupJobs) Report(ctx context.Context, patterns []string, r api.Backup
 	had := len(jobs)
 	// A job whose user has got further roles replaces its earlier report.
 	jobs = slices.DeleteFunc(jobs, func(old api.BackupJob) bool {
-		replaced := old.Destination == r.Destination && MayReport(patterns, &old)
+		replaced := old.Destination == r.Destination && api.IncludesPatterns(patterns, old.Stores)
 		if replaced && r.Covered.IsZero() {
 			r.Covered, r.Behind, r.Failing = old.Covered, old.Behind, old.Failing
 		}

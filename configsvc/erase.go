@@ -148,6 +148,13 @@ func (x *Eraser) Newest(ctx context.Context, name string, o api.ReadOptions) (*a
 	if status.Last != nil && status.Last.Incarnation <= record.Incarnation {
 		res.Backup = status.Last
 	}
+	jobs, unread := x.s.BackupJobs.All()
+	for _, job := range jobs {
+		if (api.Grant{Stores: job.Stores}).Covers(name) {
+			res.Continuous = append(res.Continuous, job.Destination)
+		}
+	}
+	err = errors.Join(err, unread)
 	return res, api.AsError(err)
 }
 

@@ -46,7 +46,7 @@ func (co *configurator) backupJobWrite(r *request) (*write, *api.Error) {
 	} else {
 		o.Patterns, err = api.BackedUp(r.asker.Grants), api.Unmarshal(r.msg.Data, &o.Request)
 	}
-	if err == nil && !configsvc.MayReport(o.Patterns, &o.Request) {
+	if err == nil && !api.IncludesPatterns(o.Patterns, o.Request.Stores) {
 		err = api.ErrForbidden.With("stores has a pattern that user %s does not have for the role backup or admin",
 			r.asker.Name)
 	}

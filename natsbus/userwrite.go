@@ -165,6 +165,7 @@ func (r *request) whoami() *api.WhoamiResponse {
 		Cluster:    be.Directory.ClusterID(),
 		Recoveries: be.Directory.Recoveries(),
 		Time:       time.Now().UTC().Truncate(time.Microsecond),
+		Started:    r.at.started.UTC().Truncate(time.Microsecond),
 	}
 	if r.asker != server.NoUser {
 		who.Grants = append(who.Grants, r.asker.Grants...)

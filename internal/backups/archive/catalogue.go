@@ -81,6 +81,7 @@ type Base struct {
 // Catalogue is what a backup knows of a cluster's stores.
 type Catalogue struct {
 	Cluster string
+	Stores  []string // the patterns that its writer may back up
 	// Point is a time by which every acknowledged write is in the backup, except for the stores in Behind, which has
 	// an earlier time for each.
 	Point      time.Time
@@ -122,7 +123,7 @@ func (c *Catalogue) CoverOf(store string) time.Time {
 
 // Index returns the index of an object that has the whole catalogue.
 func (c *Catalogue) Index() *Index {
-	x := &Index{Cluster: c.Cluster, Point: c.Point, Behind: c.Behind, Recipients: c.Recipients}
+	x := &Index{Cluster: c.Cluster, Stores: c.Stores, Point: c.Point, Behind: c.Behind, Recipients: c.Recipients}
 	for _, l := range c.Sorted() {
 		x.Lives = append(x.Lives, *l)
 	}
@@ -132,7 +133,7 @@ func (c *Catalogue) Index() *Index {
 // Apply adds what an object of the log has changed. at is that object's time.
 func (c *Catalogue) Apply(changes *Changes, at time.Time) {
 	for _, l := range changes.Lives {
-		if old := c.Lives[l.Key]; old != nil {
+		if old := c.Lives[l.Key]; old != nil && old.Created.Equal(l.Created) {
 			old.AddErasures(l.Erasures)
 			l.Erasures = old.Erasures
 		}

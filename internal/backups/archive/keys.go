@@ -39,6 +39,7 @@ func ParsePublicKeys(given []string) (keys PublicKeys, _ error) {
 			return keys, errors.New("that is a private key, which only a restore needs; " +
 				"age-keygen -y FILE prints its public key")
 		}
+		//lint:ignore SA1019 the age-keygen of Debian and Ubuntu makes only X25519 keys
 		recipients, err := age.ParseRecipients(strings.NewReader(text))
 		if err != nil {
 			return keys, err

@@ -93,7 +93,7 @@ func (l *Log) StateAfter(ctx context.Context, entries []Entry) (*State, error) {
 		if chain = append(chain, e); !e.Whole {
 			continue
 		}
-		x, err := l.index(ctx, e)
+		x, err := l.Index(ctx, e)
 		if bad, ok := errors.AsType[*Damage](err); ok {
 			damage = append(damage, bad)
 			continue
@@ -112,7 +112,8 @@ func (l *Log) StateAfter(ctx context.Context, entries []Entry) (*State, error) {
 	return nil, ErrNoCatalogue
 }
 
-func (l *Log) index(ctx context.Context, e Entry) (x *Index, err error) {
+// Index reads the index of an object.
+func (l *Log) Index(ctx context.Context, e Entry) (x *Index, err error) {
 	err = l.ReadPack(ctx, e.Name, func(p *Pack) error {
 		x = &p.Index
 		return nil
@@ -134,7 +135,7 @@ func (l *Log) replay(ctx context.Context, s *State, entries []Entry) error {
 			reads[i] = &read{Entry: e}
 		}
 		if err := bucket.Each(ctx, reads, Workers, func(r *read) (err error) {
-			if r.index, err = l.index(ctx, r.Entry); errors.As(err, &r.damage) {
+			if r.index, err = l.Index(ctx, r.Entry); errors.As(err, &r.damage) {
 				return nil
 			}
 			return err
@@ -191,6 +192,6 @@ func (s *State) add(e Entry, x *Index) {
 }
 
 func (c *Catalogue) follow(x *Index, at time.Time) {
-	c.Point, c.Behind, c.Recipients = x.Point, x.Behind, x.Recipients
+	c.Stores, c.Point, c.Behind, c.Recipients = x.Stores, x.Point, x.Behind, x.Recipients
 	c.Apply(&x.Changes, at)
 }

@@ -1,6 +1,6 @@
 // Package archive is the format of a whole cluster's backup: its catalogue, and the objects of a continuous one.
 //
-//	STORE/TIME.full[.age]              a full backup
+//	STORE/TIME-WRITER.full[.age]       a full backup
 //	_log.packs/TIME-WRITER.pack        one round: a section for each store that has changed
 //	_log.packs/TIME-WRITER.catalogue   all that the earlier objects of the log add up to
 //	cluster.catalogue                  instead of the log, in a folder of full backups and parts
@@ -27,7 +27,7 @@ const timeLayout = "20060102T150405.000Z"
 
 var (
 	logForm  = regexp.MustCompile(`^_log\.packs/(\d{8}T\d{6}\.\d{3}Z)-(\w+)\.(pack|catalogue)$`)
-	fullForm = regexp.MustCompile(`^[\w-]+/(\d{8}T\d{6}\.\d{3}Z)\.full(\.age)?$`)
+	fullForm = regexp.MustCompile(`^[\w-]+/(\d{8}T\d{6}\.\d{3}Z)-\w+\.full(\.age)?$`)
 )
 
 // Entry is an object of the log, as its name describes it.
@@ -61,8 +61,8 @@ func ParseEntry(name string) (_ Entry, ok bool) {
 
 // FullName names a full backup of the store's state at a time. The suffix keeps it from passing for the newest state,
 // which a file in a folder without a log is.
-func FullName(store string, at time.Time, encrypted bool) string {
-	name := store + "/" + at.UTC().Format(timeLayout) + ".full"
+func FullName(store string, at time.Time, writer string, encrypted bool) string {
+	name := store + "/" + at.UTC().Format(timeLayout) + "-" + writer + ".full"
 	if encrypted {
 		name += ".age"
 	}

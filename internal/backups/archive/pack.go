@@ -37,7 +37,8 @@ const (
 type Index struct {
 	Version    string               `json:"version"` // of the program
 	Cluster    string               `json:"cluster"`
-	Point      time.Time            `json:"point,omitzero"` // see Catalogue, as for the next two
+	Stores     []string             `json:"stores,omitempty"` // see Catalogue, as for the next three
+	Point      time.Time            `json:"point,omitzero"`
 	Behind     map[string]time.Time `json:"behind,omitempty"`
 	Recipients []string             `json:"recipients,omitempty"`
 	Configured time.Time            `json:"configured,omitzero"`   // when the Config was last read

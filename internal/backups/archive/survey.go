@@ -19,8 +19,10 @@ type Survey struct {
 	Client  *client.Client
 	Timeout time.Duration // of each request
 
-	Who    api.WhoamiResponse // as of the last call of Begin
-	Config Config
+	Who api.WhoamiResponse // as of the last call of Begin
+	// Connected is the first result of Begin since the connection was made, or the cluster was recovered.
+	Connected time.Time
+	Config    Config
 	// Unread says why Config could not be read, or is nil.
 	Unread error
 
@@ -46,13 +48,20 @@ func (s *Survey) Begin(ctx context.Context) (now time.Time, _ error) {
 	if err != nil {
 		return now, err
 	}
+	now = cmp.Or(who.Time, now) // Compat 0.4.0: its nodes send neither time
+	recovered := who.Recoveries != s.Who.Recoveries && !s.Connected.IsZero()
+	if who.Started = cmp.Or(who.Started, s.Who.Started); recovered {
+		who.Started = now
+	}
 	// Positions mean nothing once the cluster has gone back in time, for which its nodes must have restarted.
-	if reconnects != s.reconnects || who.Recoveries != s.Who.Recoveries ||
-		!reflect.DeepEqual(who.Grants, s.Who.Grants) {
+	if reconnects != s.reconnects || recovered || s.Connected.IsZero() {
+		s.Connected = now
+		s.Reset()
+	} else if !reflect.DeepEqual(who.Grants, s.Who.Grants) {
 		s.Reset()
 	}
 	s.Who, s.reconnects = *who, reconnects
-	return cmp.Or(who.Time, now), nil // Compat 0.4.0: its nodes do not send the time
+	return now, nil
 }
 
 // Reset makes the next call of Update read everything.
@@ -177,6 +186,8 @@ func (s *Survey) reconcile(c *Catalogue, now time.Time) (changed []*Life) {
 			if l == nil {
 				l = &Life{Key: k.Key}
 				c.Lives[k.Key] = l
+			} else if !l.Created.Equal(k.Created) { // the cluster has gone back in time, and reused the incarnation
+				*l = Life{Key: k.Key}
 			}
 			if !l.Created.Equal(k.Created) || !l.Deleted.Equal(k.Deleted) || !l.Erased.Equal(k.Erased) {
 				l.Created, l.Deleted, l.Erased, l.Settled, l.Partial = k.Created, k.Deleted, k.Erased, false, false

@@ -85,6 +85,8 @@ func (p *Process) Follow(asked context.Context) error {
 				cmp.Or(conn.LastError(), err))}
 		} else if errors.As(err, new(Refusal)) {
 			return err
+		} else if errors.As(p.upkeep.err, new(Refusal)) {
+			return p.upkeep.err
 		} else if isLast {
 			p.Log.Info("stopped", "recovery_point", p.Status().RecoveryPoint)
 			return nil
@@ -169,22 +171,20 @@ func (p *Process) round(ctx context.Context, deadline time.Time) error {
 
 // look begins a round. Every write that was acknowledged before its point is in the heads.
 func (p *Process) look(ctx context.Context) error {
-	began, recoveries := time.Now(), p.survey.Who.Recoveries
+	began := time.Now()
 	point, err := p.survey.Begin(ctx)
 	if err != nil {
 		return err
 	}
 	if p.catalogue == nil {
-		recoveries = p.survey.Who.Recoveries
 		if err := p.resume(ctx); err != nil {
 			return err
 		}
 	}
-	if cluster := p.survey.Who.Cluster; cluster != p.catalogue.Cluster {
-		return Refusal{fmt.Errorf("%s has the backup of cluster %s, and this is %s; give each cluster its own prefix, "+
-			"also one that was restored from there", p.Bucket, p.catalogue.Cluster, cluster)}
+	if err := p.owner().mayFollow(p.catalogue.Cluster, nil); err != nil {
+		return err
 	}
-	p.tasks.recovered = p.tasks.recovered || recoveries != p.survey.Who.Recoveries
+	p.catalogue.Stores = p.owner().stores
 	asking, cancel := context.WithTimeout(ctx, p.Timeout+time.Duration(len(p.stores))*time.Millisecond)
 	defer cancel()
 	heads, err := p.Client.Across("*").Heads(asking)
@@ -200,7 +200,9 @@ func (p *Process) look(ctx context.Context) error {
 		p.Log.Warn("users, settings and the followers of patterns are not backed up", "reason", now)
 	}
 	for _, l := range changed {
-		p.log.touch(l, nil)
+		if p.log.touch(l, nil); l.Base == nil && p.stores[l.Key] != nil { // it may be another store of that key
+			p.stores[l.Key].next, p.stores[l.Key].behind = nil, time.Time{}
+		}
 	}
 	p.log.addConfig(config)
 	p.looked = began
@@ -227,6 +229,9 @@ func (p *Process) resume(ctx context.Context) error {
 		return err
 	case len(state.Recipients) > 0 && len(p.Keys.Names) == 0:
 		return Refusal{fmt.Errorf("%s is encrypted; give --encrypt-to again, or another prefix", p.Bucket)}
+	}
+	if err := p.owner().mayFollow(state.Cluster, state.Stores); err != nil {
+		return err
 	}
 	p.catalogue, p.point = state.Catalogue, state.Point
 	p.log.resume(log, state)

@@ -358,7 +358,7 @@ func TestAFailingBucketLosesNothing(t *testing.T) {
 
 // newKeys makes the site encrypt to a new key, and decrypt with that alone.
 func (s *site) newKeys() {
-	id, file := must(age.GenerateX25519Identity()), filepath.Join(s.t.TempDir(), "key")
+	id, file := must(age.GenerateHybridIdentity()), filepath.Join(s.t.TempDir(), "key")
 	check(os.WriteFile(file, fmt.Appendf(nil, "\ufeff# a comment\r\n %s \r\n", id), 0o600))
 	s.Keys = must(archive.ParsePublicKeys([]string{id.Recipient().String()}))
 	s.keys = must(archive.ReadPrivateKeys([]string{file}))
@@ -400,6 +400,41 @@ func TestAnotherClusterIsRefused(t *testing.T) {
 	}
 }
 
+func TestTwoClustersThatBeginAtOnceAreNotMixed(t *testing.T) {
+	s := newSite(t, "a")
+	other := *s
+	other.Client = quoratetest.Start(t, quoratetest.WithStores("a"))
+	p, q := s.start(), other.start()
+	check(q.look(s.ctx))
+	check(q.work(s.ctx, nil, q.tasks.idle))
+	s.add("a", "s", "mine")
+	s.round(p)
+	other.add("a", "s", "theirs")
+	other.round(q)
+	must(s.Client.CreateStore(s.ctx, "b", api.ConfigPutRequest{}))
+	p.log.newest = q.log.newest
+	s.round(p)
+	s.wantHeld("a")
+	if s.upkeep(p, time.Time{}); !errors.As(p.upkeep.err, new(Refusal)) {
+		t.Errorf("the upkeep gives %v", p.upkeep.err)
+	}
+}
+
+func TestAFullBackupThatOverlapsAnErasureIsReplaced(t *testing.T) {
+	s := newSite(t, "a")
+	s.add("a", "person", "1")
+	p := s.start()
+	s.round(p)
+	for _, st := range p.stores {
+		run := p.backUp(st)
+		must(s.Client.Store("a").EraseStream(s.ctx, "person", api.EraseRequest{}))
+		run(s.ctx)()
+		if s.round(p); st.Base.Object == "" || st.Base.Since.IsZero() {
+			t.Errorf("no full backup becomes due after %+v", st.Base)
+		}
+	}
+}
+
 func TestALargeStoreBeginsWithAFullBackup(t *testing.T) {
 	s := newSite(t, "large")
 	for range smallStore/1000 + 1 {
@@ -420,6 +455,8 @@ func TestALargeStoreBeginsWithAFullBackup(t *testing.T) {
 func TestARestoreIsRepeatable(t *testing.T) {
 	s := newSite(t, "a", "b", "c", "erased", "deleted")
 	s.add("a", "s", "1")
+	s.add("b", "s", "1")
+	s.add("c", "person", "1")
 	for _, user := range []string{"stays", "goes"} {
 		must(s.Client.PutUser(s.ctx, user, api.UserPutRequest{Certificates: []string{user}}))
 	}
@@ -439,16 +476,24 @@ func TestARestoreIsRepeatable(t *testing.T) {
 	}
 	must(into.EraseStore(s.ctx, "deleted", api.StoreEraseRequest{Deleted: true}))
 	must(into.EraseStore(s.ctx, "b", api.StoreEraseRequest{}))
+	must(into.CreateStore(s.ctx, "b", api.ConfigPutRequest{}))
+	must(into.Store("c").EraseStream(s.ctx, "person", api.EraseRequest{}))
 	must(into.DeleteStore(s.ctx, "c", api.ConfigDeleteRequest{}))
 	must(into.DeleteUser(s.ctx, "goes", api.UserDeleteRequest{}))
 	must(into.DeleteFollower(s.ctx, "view", api.FollowerDeleteRequest{}))
 	r := s.all(into)
 	stores, users, followers := must(into.Stores(s.ctx)), must(into.Users(s.ctx)).Users, must(into.Followers(s.ctx))
-	if r.Before != 1 || len(stores) != 1 || len(users) != 1 || len(followers) != 0 {
+	if r.Restored != 1 || r.Before != 1 || len(stores) != 2 || len(users) != 1 || len(followers) != 0 {
 		t.Errorf("%+v: %v, %v, %v", r, stores, users, followers)
 	}
 	if got := must(into.Catalogue(s.ctx, api.CatalogueRequest{})).Settings.Thresholds; got[api.AlertBackup] != 7 {
 		t.Errorf("the thresholds are %v", got)
+	}
+	byName := restore.Cluster{Source: must(s.open(time.Time{}, "c")), Client: into, Timeout: time.Minute,
+		Progress: func(*restore.Result) {}, Warn: t.Logf}
+	if r := must(byName.Run(s.ctx)); r.Restored != 1 ||
+		len(must(into.Store("c").Erased(s.ctx, api.ErasedRequest{ListOnly: true})).Erasures) != 1 {
+		t.Errorf("the stream that was erased here is back: %+v", r)
 	}
 	inUse := restore.Cluster{Source: must(s.open(time.Time{}, "*")), Timeout: time.Minute}
 	inUse.Client = quoratetest.Start(t, quoratetest.WithStores("other"))

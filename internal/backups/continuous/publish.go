@@ -30,6 +30,7 @@ type logWriter struct {
 	last       archive.Entry   // the previous object
 	changes    archive.Changes // of that object
 	newest     time.Time       // the latest time in a name of the log
+	resumed    time.Time       // the same when the process began
 	catalogued time.Time       // of this process's last catalogue; zero if one is due at once
 	packed     bool            // a pack has followed that catalogue
 	written    []archive.Entry // the objects that the log should have, oldest first
@@ -46,6 +47,7 @@ func (w *logWriter) resume(log *archive.Log, state *archive.State) {
 	w.last, w.changes = state.Last, state.Changes
 	w.written = append(log.LogOf(state.Sizes).Entries, state.Last)
 	w.newest = log.Entries[len(log.Entries)-1].Time
+	w.resumed = w.newest
 }
 
 // touch puts the life into the next pack, with the erasures that are new.
@@ -138,7 +140,7 @@ func (p *Process) writeCatalogue() error {
 func (p *Process) writePack() error {
 	w, c := &p.log, p.catalogue
 	e := archive.NewEntry(w.nextTime(p.point), w.writer, false)
-	x, sections := &archive.Index{Cluster: c.Cluster, Point: p.point}, w.sections
+	x, sections := &archive.Index{Cluster: c.Cluster, Stores: c.Stores, Point: p.point}, w.sections
 	w.sections, w.bytes = nil, 0
 	for _, sec := range sections {
 		defer sec.data.Close()

@@ -20,8 +20,9 @@ type store struct {
 	behind time.Time
 	broken bool          // no section can continue Tip
 	next   *archive.Base // a full backup that is uploaded, and replaces Base once a section has caught up from it
-	// nextOptions is the hash of the options when that backup began.
-	nextOptions uint64
+	// The hash of the options, and the number of erasures, when that backup began.
+	nextOptions, nextErasures uint64
+	read                      time.Time // the point of the last section
 
 	// The first of each pair is about sections, and the second about full backups.
 	busy, fullBusy   bool      // it has a task, or a section that awaits its pack
@@ -45,7 +46,8 @@ func (p *Process) storeOf(l *archive.Life) *store {
 func (p *Process) isCurrent(s *store) bool {
 	h, tip := &s.head, &s.Tip
 	same := h.History.Same(tip.History) || // Compat 0.4.0: its nodes know no histories
-		!h.History.Differs(tip.History) && h.Applied == tip.Applied && h.Position == tip.Position
+		!h.History.Differs(tip.History) && h.Applied == tip.Applied && h.Position == tip.Position &&
+			!s.read.Before(p.survey.Connected)
 	return same && !h.Unsure && h.Incarnation == s.Incarnation && h.Erasures == s.Listed &&
 		s.Base != nil && !s.broken && s.Options == p.survey.Options(s.Key)
 }
@@ -75,12 +77,12 @@ func (p *Process) plan(point time.Time, heads map[string]api.Head) {
 		} else if s.behind.IsZero() {
 			s.behind = cmp.Or(previous, l.Created)
 		}
-		if p.tasks.recovered && !s.behind.IsZero() && s.Base != nil { // deleted events may be back
+		// If the cluster has gone back in time, events that the backup has only as deleted may be back.
+		if !s.behind.IsZero() && s.behind.Before(p.survey.Who.Started) && s.Base != nil {
 			p.renew(s)
 		}
 		p.queue(s)
 	}
-	p.tasks.recovered = false
 	p.tasks.sort()
 }
 
@@ -204,15 +206,17 @@ func (sec *section) advances() bool { return !sec.to.Time.Equal(sec.from.Time) }
 // commit makes the section part of the catalogue, as of the pack with the given time.
 func (p *Process) commit(sec *section, pack time.Time) {
 	s := sec.store
-	s.busy, s.err = false, nil
+	s.busy, s.err, s.read = false, nil, sec.point
 	if sec.base != nil {
 		s.Base, s.Tip, s.Renew, s.broken = sec.base, sec.from, false, false
 	}
-	if sec.base == s.next {
-		s.next = nil
-	}
-	if sec.advances() {
+	adopts := sec.base != nil && sec.base == s.next
+	// A full backup may have the events of a stream that was erased while it was read, so it must not stay.
+	if sec.advances() || adopts && s.head.Erasures != s.nextErasures {
 		s.Advance(sec.to, pack)
+	}
+	if adopts {
+		s.next = nil
 	}
 	if sec.base != nil || sec.options != s.Options {
 		s.Options = sec.options
@@ -242,7 +246,7 @@ func (p *Process) settle(s *store) task {
 // backUp returns the task that uploads a full backup.
 func (p *Process) backUp(s *store) task {
 	key := s.Key
-	s.fullBusy, s.nextOptions = true, p.survey.Options(key)
+	s.fullBusy, s.nextOptions, s.nextErasures = true, p.survey.Options(key), s.head.Erasures
 	return func(ctx context.Context) func() {
 		base, err := p.uploadFull(ctx, key)
 		return func() {
@@ -278,7 +282,8 @@ func (p *Process) uploadFull(ctx context.Context, key archive.Key) (*archive.Bas
 	}
 	mark := b.Files.Last().Mark()
 	base := &archive.Base{
-		Object: archive.FullName(key.Store, mark.Time, encrypted), Size: data.Size(), SHA256: b.SHA256, Mark: mark,
+		Object: archive.FullName(key.Store, mark.Time, p.log.writer, encrypted),
+		Size:   data.Size(), SHA256: b.SHA256, Mark: mark,
 	}
 	if err := p.put(ctx, base.Object, data); err != nil {
 		return nil, err

@@ -15,7 +15,6 @@ type tasks struct {
 	quick, slow, full lane
 	running           int
 	results           chan func()
-	recovered         bool // the cluster was recovered since the last round
 }
 
 type lane struct {

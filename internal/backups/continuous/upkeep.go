@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/internal/backups/archive"
 	"github.com/quorate/quorate/internal/base/english"
 )
@@ -72,13 +73,17 @@ func (p *Process) beginUpkeep(ctx context.Context) {
 			bases[s] = s.Base
 		}
 	}
-	written := p.log.written
+	written, owner, resumed := p.log.written, p.owner(), p.log.resumed
 	u.began, u.running = time.Now(), true
 	p.tasks.start(ctx, func(ctx context.Context) func() {
 		has, err := p.list(ctx)
 		listed, needed := err == nil, keep.since
-		if listed && p.KeepFor > 0 {
-			err = p.prune(ctx, has, horizon, keep)
+		log := archive.Reader{Bucket: p.Bucket}.LogOf(has)
+		if listed {
+			err = owner.checkOthers(ctx, log, resumed)
+		}
+		if err == nil && p.KeepFor > 0 {
+			err = p.prune(ctx, log, has, horizon, keep)
 		}
 		return func() {
 			if listed {
@@ -96,7 +101,7 @@ func (p *Process) upkeepEnded(ctx context.Context, err error) {
 	u := &p.upkeep
 	if u.err = err; err == nil {
 		u.failing = time.Time{}
-	} else if ctx.Err() == nil {
+	} else if ctx.Err() == nil && !errors.As(err, new(Refusal)) {
 		p.Log.Error("old objects are not deleted, so erased data may stay", "reason", err)
 		p.status.change(func(s *Status) { s.Failures++ })
 		u.failing, u.began = cmp.Or(u.failing, p.point), u.began.Add(-p.FullEvery/48*9/10) // try again soon
@@ -140,7 +145,9 @@ func (p *Process) verify(has inventory, bases map[*store]*archive.Base, written 
 		}
 	}
 	if lost.Name != "" {
-		p.log.catalogued, affected[lost.Name] = time.Time{}, affected[lost.Name]
+		if p.log.catalogued = (time.Time{}); affected[lost.Name] == nil {
+			affected[lost.Name] = []string{}
+		}
 	}
 	for _, object := range slices.Sorted(maps.Keys(affected))[:min(len(affected), mostNamed)] {
 		stores := slices.Sorted(slices.Values(affected[object]))
@@ -153,8 +160,7 @@ func (p *Process) verify(has inventory, bases map[*store]*archive.Base, written 
 
 // prune deletes what no restore to the horizon or a later time needs, and what keep does not have. It spares
 // anything that is less than FullEvery older, which a process that it does not know of may need.
-func (p *Process) prune(ctx context.Context, has inventory, horizon time.Time, keep needs) error {
-	log := archive.Reader{Bucket: p.Bucket}.LogOf(has)
+func (p *Process) prune(ctx context.Context, log *archive.Log, has inventory, horizon time.Time, keep needs) error {
 	cut, before := horizon.Add(-p.FullEvery), log.UpTo(horizon)
 	if len(before) == 0 {
 		return nil
@@ -202,11 +208,12 @@ func (p *Process) prune(ctx context.Context, has inventory, horizon time.Time, k
 	return p.Bucket.Sweep(ctx, cut, isOurs)
 }
 
-// forget drops the details of stores that were deleted before the time, whose objects are gone.
+// forget drops the details of stores that were deleted before the time. Their erasures stay, since a stuck store
+// may keep their packs.
 func (p *Process) forget(before time.Time) {
 	for _, l := range p.catalogue.Lives {
 		if !l.Deleted.IsZero() && l.Deleted.Before(before) {
-			*l = archive.Life{Key: l.Key, Created: l.Created, Deleted: l.Deleted, Erased: l.Erased}
+			l.Base, l.Tip, l.Options = nil, client.BackupMark{}, 0
 		}
 	}
 }

@@ -162,11 +162,11 @@ func (c *Cluster) restoreStore(ctx context.Context, s *Store) (_ *Opened, before
 	if c.Client == nil {
 		return o, false, nil
 	}
-	if c.target.hasEnded(&o.Backup.Header, slices.Contains(c.Source.request.Stores, s.Name)) {
-		return nil, false, &LeftOut{Store: s.Name, Reason: DeletedHere}
+	if err := c.target.admit(ctx, o, slices.Contains(c.Source.request.Stores, s.Name)); err != nil {
+		return nil, false, err
 	}
 	err = c.Client.Restore(ctx, s.Name, o.Backup, client.RestoreOptions{
-		NoVerify: c.NoVerify, Erased: o.Erased, RestoredBefore: func() { before = true },
+		NoVerify: c.NoVerify, Erased: o.Erased, WholeCluster: true, RestoredBefore: func() { before = true },
 		OptionDropped: func(option string, _ *api.Error) {
 			o.Warnings = append(o.Warnings, "it is created without --"+option+", which does not fit this cluster")
 		},
@@ -189,8 +189,7 @@ func (c *Cluster) noteRestored(store string, o *Opened, before bool) {
 	if o.Newer && !c.warnedOfNewer {
 		c.warnedOfNewer = true
 		c.Warn("warning: store %s has newer files than the catalogue, as after a run of 0.4.0; "+
-			"stores that were deleted "+
-			"or erased since the recovery point come back", store)
+			"stores that were deleted or erased since the recovery point come back", store)
 	}
 	if o.Short != nil {
 		d := damaged(&r.Damage, o.Short)

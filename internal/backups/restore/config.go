@@ -19,6 +19,7 @@ import (
 
 // target is what the cluster had when the restore began.
 type target struct {
+	survey   *archive.Survey
 	names    map[string][]*archive.Life
 	settings api.CataloguedSettings
 	// These have nil for what was removed.
@@ -26,15 +27,27 @@ type target struct {
 	followers map[string]*api.FollowerRecord
 }
 
-// hasEnded reports whether the backup's store was restored here and has since been erased, or deleted unless it is
-// asked for by name. Repeating a restore must not bring it back.
-func (t *target) hasEnded(h *client.BackupHeader, byName bool) bool {
-	lives := t.names[h.Store]
-	if len(lives) == 0 {
-		return false
+// admit returns a *LeftOut if the backup's store was restored here and has since been erased, or deleted unless it is
+// asked for by name. Repeating a restore must bring back neither it, nor a stream that was erased here.
+func (t *target) admit(ctx context.Context, o *Opened, byName bool) error {
+	h := &o.Backup.Header
+	for _, l := range t.names[h.Store] {
+		if l.Incarnation <= h.Incarnation || l.Deleted.IsZero() {
+			continue
+		} else if !byName || !l.Erased.IsZero() {
+			return &LeftOut{Store: h.Store, Reason: DeletedHere}
+		}
+		erasures, err := t.survey.ReadErasures(ctx, l.Key, 0, true)
+		if o.Erased = append(o.Erased, erasures.List...); err != nil {
+			o.Warnings = append(o.Warnings, "streams that were erased in this cluster may be back: "+err.Error())
+		}
 	}
-	last := lives[len(lives)-1]
-	return last.Incarnation > h.Incarnation && (!last.Erased.IsZero() || !last.Deleted.IsZero() && !byName)
+	return nil
+}
+
+// has reports whether a store of the name exists.
+func (t *target) has(store string) bool {
+	return slices.ContainsFunc(t.names[store], func(l *archive.Life) bool { return l.Deleted.IsZero() })
 }
 
 // ask runs a request about the configuration.
@@ -55,7 +68,7 @@ func Reachable(ctx context.Context, cl *client.Client) error {
 
 // inspect refuses a cluster that is in use for something else.
 func (c *Cluster) inspect(ctx context.Context) error {
-	s, t, survey := c.Source, &c.target, archive.Survey{Client: c.Client, Timeout: c.Timeout}
+	s, t, survey := c.Source, &c.target, &archive.Survey{Client: c.Client, Timeout: c.Timeout}
 	now, err := survey.Begin(ctx)
 	if err != nil {
 		return err
@@ -65,7 +78,7 @@ func (c *Cluster) inspect(ctx context.Context) error {
 		return err
 	}
 	const byItself = "restore a single store with quorate restore STORE SOURCE"
-	if t.names = has.ByName(); s.Catalogue != nil && s.Catalogue.Cluster == has.Cluster {
+	if t.survey, t.names = survey, has.ByName(); s.Catalogue != nil && s.Catalogue.Cluster == has.Cluster {
 		return errors.New("this is the cluster that was backed up, and --all needs a new one; " + byItself)
 	}
 	origin := api.ConfigRestoreRequest{Origin: cmp.Or(c.result.Cluster, "unknown")}
@@ -74,6 +87,12 @@ func (c *Cluster) inspect(ctx context.Context) error {
 		return fmt.Errorf("%s, and --all needs an empty one; check --server, or %s", refusal.Description, byItself)
 	} else if err != nil {
 		return err
+	}
+	for _, l := range s.LeftOut {
+		if t.has(l.Store) {
+			c.Warn("warning: store %s is left out as %s, but this cluster has one of that name; "+
+				"if an earlier run has restored it, remove it", l.Store, l.Reason)
+		}
 	}
 	t.users, t.followers = make(map[string]*api.UserPutRequest), make(map[string]*api.FollowerRecord)
 	for page := new(api.CatalogueResponse); !page.End; {

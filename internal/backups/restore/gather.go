@@ -28,11 +28,11 @@ func (s *Source) gather(ctx context.Context, log *archive.Log, lives []*archive.
 	g := &gatherer{Source: s, log: log, trails: make(map[archive.Key]*trail)}
 	from := start.Last.Time
 	for _, l := range lives {
-		t := &trail{source: s, key: l.Key, covered: end.CoverOf(l.Store)}
-		if then := start.Lives[l.Key]; then != nil && then.Base != nil {
+		t := &trail{source: s, key: l.Key, created: l.Created, covered: end.CoverOf(l.Store)}
+		if then := start.Lives[l.Key]; t.isBegunBy(then) {
 			t.begins, from = then.Base.Mark.Time, t.beginWith(then.Base, from)
 		}
-		if then := end.Lives[l.Key]; then != nil && then.Base != nil { // of another process, it may be the older base
+		if then := end.Lives[l.Key]; t.isBegunBy(then) { // of another process, it may be the older base
 			t.begins, from = earliest(t.begins, then.Base.Mark.Time), t.beginWith(then.Base, from)
 			if t.tip = then.Tip.Time; !then.Deleted.IsZero() { // its last writes may have gone with it
 				t.covered = latest(t.tip, then.Until)
@@ -100,6 +100,9 @@ func (g *gatherer) wants(s *archive.Section) bool {
 
 // read takes what a pack has. It is safe to repeat.
 func (g *gatherer) read(p *archive.Pack, name *string, from time.Time) error {
+	if p.Cluster != g.Catalogue.Cluster { // two processes have begun on an empty prefix at once
+		return nil
+	}
 	var data archive.Spool
 	defer data.Close()
 	var sound []*archive.Section
@@ -141,7 +144,7 @@ func (g *gatherer) read(p *archive.Pack, name *string, from time.Time) error {
 
 func (g *gatherer) noteBases(c *archive.Changes) {
 	for _, l := range c.Lives {
-		if t := g.trails[l.Key]; t != nil && l.Base != nil && !l.Base.Mark.Time.Before(t.begins) {
+		if t := g.trails[l.Key]; t != nil && t.isBegunBy(&l) && !l.Base.Mark.Time.Before(t.begins) {
 			t.addBase(l.Base)
 		}
 	}

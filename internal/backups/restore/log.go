@@ -79,7 +79,7 @@ func (s *Source) window(
 	}
 	if slices.ContainsFunc(lives, func(l *archive.Life) bool {
 		then := end.Lives[l.Key]
-		return then == nil || then.Base == nil || end.CoverOf(l.Store).Before(at)
+		return then == nil || then.Base == nil || !then.Created.Equal(l.Created) || end.CoverOf(l.Store).Before(at)
 	}) {
 		end = newest
 	}

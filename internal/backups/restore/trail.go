@@ -21,6 +21,7 @@ import (
 type trail struct {
 	source  *Source
 	key     archive.Key
+	created time.Time
 	begins  time.Time // nothing earlier is needed
 	tip     time.Time // the newest state that the catalogue knows of
 	covered time.Time // with that state; see Opened.Covered
@@ -42,6 +43,12 @@ func idOf(at time.Time) int64 {
 		return 0
 	}
 	return at.UnixMicro()
+}
+
+// isBegunBy reports whether the life, which may be nil, has a base of this store. A cluster that has gone back in time
+// may have given its key to another.
+func (t *trail) isBegunBy(l *archive.Life) bool {
+	return l != nil && l.Base != nil && l.Created.Equal(t.created)
 }
 
 func (t *trail) addBase(b *archive.Base) {
@@ -100,7 +107,19 @@ func (t *trail) around(at time.Time) (before, after *state) {
 	return before, after
 }
 
-func (t *trail) open(ctx context.Context, o *Opened) (err error) {
+// open falls back on the next full backup if a section turns out to undo a delete. That backup has the same events.
+func (t *trail) open(ctx context.Context, o *Opened) error {
+	err := t.follow(ctx, o)
+	if at := t.source.request.at(); errors.Is(err, client.ErrBackupDiverged) && !at.IsZero() {
+		t.steps, t.bases = nil, slices.DeleteFunc(t.bases, func(b *archive.Base) bool { return !b.Mark.Time.After(at) })
+		if len(t.bases) > 0 {
+			return t.follow(ctx, o)
+		}
+	}
+	return err
+}
+
+func (t *trail) follow(ctx context.Context, o *Opened) (err error) {
 	before, after := t.around(t.source.request.at())
 	if before == nil && after == nil {
 		if len(t.bases) == 0 {
@@ -120,8 +139,10 @@ func (t *trail) open(ctx context.Context, o *Opened) (err error) {
 			return err
 		}
 		// A later full backup may be from after a recovery.
-		if before == nil || after.base == nil || continues(chain, later[len(chain):]) {
+		if full := later[len(chain):]; before == nil || after.base == nil || continues(chain, full) {
 			chain = later
+		} else if hasEventBetween(full, chain.Last().Moment, t.source.request.at()) {
+			chain = full
 		}
 	} else if before.id < idOf(t.tip) {
 		o.Short = t.blame(before.id)
@@ -129,19 +150,30 @@ func (t *trail) open(ctx context.Context, o *Opened) (err error) {
 	if o.Backup, err = chain.Open(); err != nil {
 		return err
 	}
-	if o.Covered = chain.Last().Moment; o.Short == nil && chain.Last().Moment.Equal(t.tip) {
-		o.Covered = t.covered
+	if o.Covered = chain.Last().Moment; o.Short == nil && !o.Covered.Before(t.tip) {
+		o.Covered = latest(o.Covered, t.covered)
 	}
 	t.source.addErasures(o, t.key)
 	return t.source.rewind(o, true)
 }
 
-// continues reports whether the later backup has all events of the earlier one.
+// continues reports whether the later backup has all events and deletes of the earlier one.
 func continues(earlier, later client.BackupChain) bool {
 	position := earlier.Last().Summary.Position
 	was, _ := earlier.HistoryAt(position) // an error surfaces when the chain is opened
 	is, _ := later.HistoryAt(position)
-	return was.Same(is)
+	undone, _ := earlier.UndoneBy(later)
+	return was.Same(is) && !undone
+}
+
+// hasEventBetween reports whether the store has accepted an event after one time, and no later than the other.
+func hasEventBetween(c client.BackupChain, from, to time.Time) bool {
+	for e, err := range c.Events() {
+		if err != nil || e.Time > from.UnixMicro() {
+			return err == nil && e.Time <= to.UnixMicro()
+		}
+	}
+	return false
 }
 
 // extend adds the files that take the chain from one state to another. from is nil if the chain is empty.

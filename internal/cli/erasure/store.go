@@ -151,10 +151,13 @@ func (r *StoreReport) Print(w io.Writer) {
 		fmt.Fprintf(w, "Users that still name it: %s. Remove them, or revoke their roles.\n", users)
 	}
 	PrintBackups(w, api.Erasure{Time: r.Erasure.Time})
+	for _, destination := range r.Continuous {
+		fmt.Fprintf(w, "The continuous backup to %q has it until --keep-for and a day have passed.\n", destination)
+	}
 	if b := r.Backup; b != nil {
 		fmt.Fprintf(w, "The last one that was reported is of %s, at position %d.\n",
 			b.Time.Local().Format(toMinute), b.Position)
-	} else if r.Later == 0 { // only without a later store of this name, whose report would replace this one's
+	} else if r.Later == 0 && r.Continuous == nil { // a later store's report would replace this one's
 		fmt.Fprintln(w, "The cluster knows of no backup.")
 	}
 }
