@@ -3,6 +3,7 @@ package cluster
 import (
 	"errors"
 	"fmt"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -53,6 +54,30 @@ func TestAFolderRestoresACluster(t *testing.T) {
 		"even if it was deleted or erased", "Restored 5 of 5 stores")
 	sh.PasteSaying("quorate $FRESH backup --all dir --continue; quorate restore --all dir --check",
 		"whose catalogue is kept as", "another cluster has written", "3 of 3 stores")
+}
+
+// TestRestoresEarlierBackups: what ../testdata/backups-1.sh has written stays restorable.
+func TestRestoresEarlierBackups(t *testing.T) {
+	t.Parallel()
+	sample, err := filepath.Abs("../testdata/backups-1.tar.gz")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, source := range []string{"folder", "plain", "sealed --identity key"} {
+		t.Run(strings.Fields(source)[0], func(t *testing.T) {
+			c := testcluster.Start(t, 1)
+			sh := e2e.NewReaderShell(t, "NATS_URL="+c.Nodes[0].URL(), "SAMPLE="+sample, "SOURCE="+source)
+			sh.PasteSaying(`tar xzf "$SAMPLE"; quorate restore --all $SOURCE; quorate snapshot get t-full p
+				quorate subscription list t-full; quorate --user shop --password "$(cat token)" append t-idle p T 2`,
+				"Restored 3 of 3 stores", "1 user", "as deleted: t-deleted", "as erased: t-erased", "late", "mail")
+			sh.PasteSaying(`quorate restore earlier $SOURCE --from t-full --up-to "$(cat then)"
+				quorate snapshot get earlier p`, "early")
+			e2e.WantStored(t, c.Client().Store("t-full"), "p T 1", "p T 3", "p T 4")
+			e2e.WantStored(t, c.Client().Store("t-young"), "p T 1", "p T 2")
+			e2e.WantStored(t, c.Client().Store("t-idle"), "p T 1", "p T 2")
+			e2e.WantStored(t, c.Client().Store("earlier"), "p T 1", "p T 3")
+		})
+	}
 }
 
 func TestCopyAStore(t *testing.T) {
