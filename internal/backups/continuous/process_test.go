@@ -409,6 +409,8 @@ func TestTwoClustersThatBeginAtOnceAreNotMixed(t *testing.T) {
 	check(q.work(s.ctx, nil, q.tasks.idle))
 	s.add("a", "s", "mine")
 	s.round(p)
+	q.log.newest = p.log.newest
+	check(q.publish(s.ctx))
 	other.add("a", "s", "theirs")
 	other.round(q)
 	must(s.Client.CreateStore(s.ctx, "b", api.ConfigPutRequest{}))
