@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
 // TestIDOfAnotherChange: an id belongs to one request. If that request is sent again, it gets its first
@@ -34,6 +35,14 @@ func TestIDOfAnotherChange(t *testing.T) {
 			t.Errorf("%s under the same id: %+v, %v", what, res, err)
 		}
 	}
+	// A node judges a submission by what it knows, without asking the leader.
+	testcluster.Eventually(t, "the change at this node", func() error {
+		record, err := cl.LocalStoreRecord(ctx, kept)
+		if err == nil && record.Options.Description != "tea" {
+			err = errors.New("it has the earlier record")
+		}
+		return err
+	})
 	if res, err := cl.SubmitDeleteStore(ctx, kept,
 		api.ConfigSubmitDeleteRequest{RequestID: request.RequestID}); !errors.Is(err, api.ErrEventIDConflict) {
 		t.Errorf("a submission under the same id: %+v, %v", res, err)

@@ -56,6 +56,8 @@ func TestWhichWritesANodeRepeats(t *testing.T) {
 		{"config.write.delete.a", `{}`, false},
 		{"config.write.txn", `{"changes":[{"store":"a","delete":true}]}`, true},
 		{"config.write.backup.a", `{"every_ms":1000}`, true},
+		{"config.write.backup_job", `{"destination":"d","stores":["*"]}`, true},
+		{"config.write.restore", `{}`, true},
 		{"config.write.erase.a", `{}`, false},
 		{"config.write.erase.a", `{"incarnation":1}`, true},
 		{"config.write.erase.a", `{"deleted":true}`, true},

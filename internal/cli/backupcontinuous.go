@@ -38,7 +38,10 @@ type bucketFlags struct {
 }
 
 // otherScheme matches the address of a service that is not supported, or a mistyped s3://.
-var otherScheme = regexp.MustCompile(`(?i)^([a-z][a-z0-9+]+://|s3:/)`)
+var otherScheme = regexp.MustCompile(`(?i)^([a-z][a-z0-9+]+://|s3:)`)
+
+// remote matches how rclone and restic name a service.
+var remote = regexp.MustCompile(`^[A-Za-z][\w-]+:`)
 
 // open returns the bucket or the folder that a command line names.
 func (f *bucketFlags) open(text string) (bucket.Bucket, error) {
@@ -49,8 +52,9 @@ func (f *bucketFlags) open(text string) (bucket.Bucket, error) {
 		}
 		return b, nil
 	}
-	if otherScheme.MatchString(text) {
-		return nil, usagef("give a folder, or s3://BUCKET/PREFIX; AWS_ENDPOINT_URL selects any service that speaks S3")
+	if (otherScheme.MatchString(text) || remote.MatchString(text)) && !backups.IsFolder(text) {
+		return nil, usagef("give s3://BUCKET/PREFIX, for which AWS_ENDPOINT_URL selects any service that speaks S3; " +
+			"or give a folder, with ./ before a name that has a colon")
 	}
 	path, err := filepath.Abs(text)
 	return bucket.Folder(path), err

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -9,6 +10,8 @@ import (
 	"strings"
 	"text/tabwriter"
 	"time"
+
+	"github.com/nats-io/nats.go"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
@@ -66,6 +69,7 @@ func (c *restoreCmd) restoreAll(e *env, point *rewind.Point) error {
 		show.end()
 		fmt.Fprintf(e.stderr, "quorate: "+format+"\n", args...)
 	}
+	r.IsShutOut = func() bool { return errors.Is(cl.Conn().LastError(), nats.ErrAuthorization) }
 	warnOfSource(source, r.Warn)
 	result, err := r.Run(e.ctx)
 	if show.end(); err != nil && result.Restored > 0 && !c.Check {

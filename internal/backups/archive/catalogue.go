@@ -42,6 +42,7 @@ type Life struct {
 	Tip     client.BackupMark `json:"tip,omitzero"`      // the newest state that sections reach from Base
 	Options uint64            `json:"options,omitempty"` // the hash of the store's options in that state
 	Renew   bool              `json:"renew,omitempty"`   // a full backup is due at once
+	Broken  bool              `json:"broken,omitempty"`  // no section can continue Tip
 }
 
 // ExistsAt reports whether the store existed at the time, or exists if that is zero.

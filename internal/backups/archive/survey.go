@@ -189,6 +189,9 @@ func (s *Survey) reconcile(c *Catalogue, now time.Time) (changed []*Life) {
 			} else if !l.Created.Equal(k.Created) { // the cluster has gone back in time, and reused the incarnation
 				*l = Life{Key: k.Key}
 			}
+			if !k.Deleted.IsZero() { // an erasure stands, even if the cluster has forgotten it
+				k.Erased = cmp.Or(k.Erased, l.Erased)
+			}
 			if !l.Created.Equal(k.Created) || !l.Deleted.Equal(k.Deleted) || !l.Erased.Equal(k.Erased) {
 				l.Created, l.Deleted, l.Erased, l.Settled, l.Partial = k.Created, k.Deleted, k.Erased, false, false
 				if changed = append(changed, l); l.Deleted.IsZero() {

@@ -175,9 +175,14 @@ func TestOnlyS3CountsAsSuccess(t *testing.T) {
 		var last error
 		for _, last = range b.List(t.Context(), "") {
 		}
-		if last == nil && strings.HasPrefix(body, "<html") {
+		if last == nil {
 			t.Errorf("%s passes for an empty list", body)
 		}
+	}
+	s.Fail(func(w http.ResponseWriter, r *http.Request, _ http.Handler) { http.NotFound(w, r) })
+	_, err := b.Get(t.Context(), "a")
+	if !errors.Is(err, errNotS3) || !errors.Is(b.Delete(t.Context(), []string{"a"}), errNotS3) {
+		t.Errorf("a proxy's 404 passes for a missing object: %v", err)
 	}
 }
 

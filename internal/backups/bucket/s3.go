@@ -3,15 +3,11 @@ package bucket
 import (
 	"cmp"
 	"context"
-	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"iter"
-	"net"
-	"net/http"
 	"net/url"
 	"os"
 	"slices"
@@ -123,63 +119,6 @@ func (c S3Config) credentials() (*credentials.Credentials, error) {
 			"AWS_SECRET_ACCESS_KEY, or AWS_PROFILE, or give --s3-role for the role of a machine or a pod", err)
 	}
 	return file, nil
-}
-
-func (c S3Config) transport() (http.RoundTripper, error) {
-	stall := cmp.Or(c.Stall, 30*time.Second)
-	t := &http.Transport{
-		Proxy: http.ProxyFromEnvironment, MaxIdleConnsPerHost: 32, DisableCompression: true,
-		IdleConnTimeout: stall / 2, // a request must not get a connection whose deadline is about to pass
-		TLSClientConfig: &tls.Config{MinVersion: tls.VersionTLS12},
-		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
-			conn, err := (&net.Dialer{Timeout: stall}).DialContext(ctx, network, address)
-			if err != nil {
-				return nil, err
-			}
-			return progressing{conn, stall}, nil
-		},
-	}
-	if path := c.Getenv("AWS_CA_BUNDLE"); path != "" {
-		pem, err := os.ReadFile(path)
-		if err != nil {
-			return nil, fmt.Errorf("AWS_CA_BUNDLE: %w", err)
-		}
-		if t.TLSClientConfig.RootCAs = x509.NewCertPool(); !t.TLSClientConfig.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, fmt.Errorf("AWS_CA_BUNDLE: %s has no certificate in PEM", path)
-		}
-	}
-	return noPages{t}, nil
-}
-
-// noPages refuses a web page that comes with status 200, as from a proxy. The library takes it for an empty list.
-type noPages struct{ http.RoundTripper }
-
-func (t noPages) RoundTrip(r *http.Request) (*http.Response, error) {
-	res, err := t.RoundTripper.RoundTrip(r)
-	if err == nil && res.StatusCode == http.StatusOK && res.Header.Get("ETag") == "" &&
-		strings.HasPrefix(res.Header.Get("Content-Type"), "text/html") {
-		res.Body.Close()
-		return nil, errNotS3
-	}
-	return res, err
-}
-
-var errNotS3 = errors.New("the answer is not that of an S3 service; check AWS_ENDPOINT_URL, and any proxy")
-
-// progressing is a connection that fails once nothing has moved for a while, however long a transfer takes.
-type progressing struct {
-	net.Conn
-	stall time.Duration
-}
-
-func (c progressing) Read(p []byte) (int, error) {
-	c.SetDeadline(time.Now().Add(c.stall))
-	return c.Conn.Read(p)
-}
-
-func (c progressing) Write(p []byte) (int, error) {
-	c.SetDeadline(time.Now().Add(c.stall))
-	return c.Conn.Write(p)
 }
 
 func (s *S3) String() string { return s.name }

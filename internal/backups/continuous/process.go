@@ -77,19 +77,16 @@ func (p *Process) Follow(asked context.Context) error {
 	var reporting sync.WaitGroup
 	defer p.stop(cancel, &reporting)
 	reporting.Go(func() { p.reportAlways(ctx) })
-	for {
-		began, isLast := time.Now(), asked.Err() != nil
+	for asked.Err() == nil {
+		began := time.Now()
 		err := p.round(ctx, began.Add(min(p.Every, max(3*time.Second, p.Every/2))))
-		if conn := p.Client.Conn(); conn.IsClosed() && !isLast {
+		if conn := p.Client.Conn(); conn.IsClosed() {
 			return Refusal{fmt.Errorf("the connection to the cluster is closed for good: %w",
 				cmp.Or(conn.LastError(), err))}
 		} else if errors.As(err, new(Refusal)) {
 			return err
 		} else if errors.As(p.upkeep.err, new(Refusal)) {
 			return p.upkeep.err
-		} else if isLast {
-			p.Log.Info("stopped", "recovery_point", p.Status().RecoveryPoint)
-			return nil
 		}
 		pause := p.Every
 		if p.failed(ctx, err); err != nil {
@@ -102,6 +99,32 @@ func (p *Process) Follow(asked context.Context) error {
 		<-between.Done()
 		end()
 	}
+	return p.finish(ctx)
+}
+
+// finish returns an error unless it has backed up every write that was acknowledged before the call.
+func (p *Process) finish(ctx context.Context) (err error) {
+	for range mostRounds {
+		if err = p.round(ctx, time.Now().Add(lastRound/2)); err != nil {
+			break
+		}
+		s := p.Status()
+		if s.Behind == 0 {
+			p.Log.Info("stopped", "recovery_point", s.RecoveryPoint)
+			return nil
+		}
+		err = errors.New(english.Are(s.Behind, "store") + " behind")
+		if p.work(ctx, nil, p.tasks.idle) != nil {
+			break
+		}
+	}
+	if errors.Is(err, context.Canceled) {
+		err = errors.New("the bucket or the cluster is slow")
+	}
+	if point := p.Status().RecoveryPoint; !point.IsZero() {
+		return fmt.Errorf("stopped, and writes after %s may not be backed up: %v", point.Format(time.RFC3339), err)
+	}
+	return fmt.Errorf("stopped before its first round: %v", err)
 }
 
 // mostRounds bounds the rounds of Once. A store may need one to find that it has diverged, one for its full backup, and
@@ -236,6 +259,9 @@ func (p *Process) resume(ctx context.Context) error {
 	p.catalogue, p.point = state.Catalogue, state.Point
 	p.log.resume(log, state)
 	for _, l := range p.catalogue.Lives {
+		if len(state.Lost) > 0 { // those objects may have had erasures
+			l.Listed, l.Settled = 0, false
+		}
 		if !l.Deleted.IsZero() || l.Base == nil {
 			continue
 		}
@@ -259,8 +285,7 @@ func (p *Process) beginEmpty(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if _, isFull := archive.ParseFull(o.Name); isFull || o.Name == archive.CatalogueFile ||
-			strings.HasSuffix(o.Name, "Z.backup") && strings.Count(o.Name, "/") == 1 {
+		if _, isFull := archive.ParseFull(o.Name); isFull || isOtherBackup(o.Name) {
 			return Refusal{fmt.Errorf("%s has no continuous backup, but other backups such as %s; "+
 				"give an empty folder or prefix", p.Bucket, o.Name)}
 		}

@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	mathrand "math/rand/v2"
 	"net/http"
@@ -294,6 +295,73 @@ func TestAProcessThatStopsRunsALastRound(t *testing.T) {
 	}
 }
 
+// refusing is a bucket that takes no full backups.
+type refusing struct{ bucket.Bucket }
+
+func (b refusing) Put(ctx context.Context, name string, data *io.SectionReader) error {
+	if _, isFull := archive.ParseFull(name); isFull {
+		return errors.New("refused")
+	}
+	return b.Bucket.Put(ctx, name, data)
+}
+
+func TestAStoreWithoutItsFullBackupStaysBehind(t *testing.T) {
+	s := newSite(t, "a", "deleted")
+	s.add("a", "s", "1")
+	s.add("deleted", "s", "1")
+	p := s.start()
+	s.fulls(p)
+	must(s.Client.DeleteStore(s.ctx, "deleted", api.ConfigDeleteRequest{}))
+	s.round(p)
+	for _, l := range p.catalogue.Lives {
+		check(s.Bucket.Delete(s.ctx, []string{l.Base.Object}))
+	}
+	s.Bucket = refusing{s.Bucket}
+	p.Bucket = s.Bucket
+	if s.upkeep(p, time.Time{}); p.Status().LostObjects != 2 {
+		t.Errorf("%+v", p.Status())
+	}
+	s.round(p)
+	p = s.start()
+	if s.round(p); p.Status().Behind != 1 || p.Status().Ready {
+		t.Errorf("after a restart: %+v", p.Status())
+	}
+	if err := p.finish(s.ctx); err == nil || !strings.Contains(err.Error(), "1 store is behind") {
+		t.Errorf("its last round gives %v", err)
+	}
+}
+
+func TestLostObjectsHideNoErasureOrUser(t *testing.T) {
+	s := newSite(t, "a")
+	s.add("a", "person", "1")
+	must(s.Client.PutUser(s.ctx, "gone", api.UserPutRequest{Certificates: []string{"gone"}}))
+	s.round(s.start())
+	must(s.Client.DeleteUser(s.ctx, "gone", api.UserDeleteRequest{}))
+	p := s.start()
+	s.round(p)
+	lose := func(e archive.Entry) { check(s.Bucket.Delete(s.ctx, []string{e.Name})) }
+	first := slices.IndexFunc(p.log.written, func(e archive.Entry) bool { return e.Writer == p.log.writer })
+	lose(p.log.written[first])
+	if users := must(s.open(time.Time{}, "*")).Config.Users; len(users) > 0 {
+		t.Errorf("without a process's first catalogue: %v", users)
+	}
+	then := p.point
+	must(s.Client.Store("a").EraseStream(s.ctx, "person", api.EraseRequest{}))
+	for range 2 {
+		s.add("a", "s", "1")
+		s.round(p)
+		lose(p.log.last)
+	}
+	must(s.Client.DeleteStore(s.ctx, "a", api.ConfigDeleteRequest{}))
+	s.round(p)
+	s.round(s.start())
+	o := must(must(s.open(then, "a")).Stores[0].Open(s.ctx))
+	defer o.Close()
+	if len(o.Erased) != 1 {
+		t.Errorf("without two packs: %+v", o)
+	}
+}
+
 func TestADeletedStoreIsExactUntilItsLastRound(t *testing.T) {
 	s := newSite(t, "a")
 	p := s.start()
@@ -467,6 +535,8 @@ func TestARestoreIsRepeatable(t *testing.T) {
 		api.FollowerReport{FollowerSpec: api.FollowerSpec{Stores: "*", View: true, Dropped: true}}))
 	must(s.Client.EraseStore(s.ctx, "erased", api.StoreEraseRequest{}))
 	must(s.Client.AckStoreErased(s.ctx, "erased", api.StoreErasedAckRequest{Follower: "view", Incarnation: 1}))
+	check(s.start().Once(s.ctx))
+	backedUp := time.Now()
 	must(s.Client.DeleteStore(s.ctx, "deleted", api.ConfigDeleteRequest{}))
 	check(s.start().Once(s.ctx))
 	into := quoratetest.Start(t)
@@ -496,6 +566,17 @@ func TestARestoreIsRepeatable(t *testing.T) {
 	if r := must(byName.Run(s.ctx)); r.Restored != 1 ||
 		len(must(into.Store("c").Erased(s.ctx, api.ErasedRequest{ListOnly: true})).Erasures) != 1 {
 		t.Errorf("the stream that was erased here is back: %+v", r)
+	}
+	if byName.Source = must(s.open(backedUp, "deleted")); len(must(byName.Run(s.ctx)).LeftOut) != 1 {
+		t.Error("the store that was erased here is back")
+	}
+	var warnings string
+	byName.Source, byName.Client = must(s.open(backedUp, "a")), quoratetest.Start(t)
+	byName.Warn = func(format string, args ...any) { warnings += fmt.Sprintf(format, args...) }
+	must(byName.Run(s.ctx))
+	byName.Source.Catalogue.ByName()["a"][0].AddErasures([]api.Erasure{{Hash: api.StreamHash("s"), Time: time.Now()}})
+	if must(byName.Run(s.ctx)); !strings.Contains(warnings, "erase them here too") {
+		t.Errorf("after a further erasure in the old cluster: %s", warnings)
 	}
 	inUse := restore.Cluster{Source: must(s.open(time.Time{}, "*")), Timeout: time.Minute}
 	inUse.Client = quoratetest.Start(t, quoratetest.WithStores("other"))

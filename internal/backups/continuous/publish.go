@@ -133,7 +133,7 @@ func (p *Process) writeCatalogue() error {
 	if err := p.write(e, x, p.survey.Config.Whole()); err != nil {
 		return err
 	}
-	w.changes, w.catalogued, w.packed, w.config = archive.Changes{Previous: w.changes.Previous}, e.Time, false, nil
+	w.changes, w.catalogued, w.packed = archive.Changes{Previous: w.changes.Previous}, e.Time, false
 	return nil
 }
 

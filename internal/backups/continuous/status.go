@@ -135,6 +135,8 @@ func (p *Process) published() {
 		}
 		if s.fullErr != nil && s.Base != nil && p.isDue(s.Base, p.FullEvery) { // it keeps old packs from being pruned
 			job.Failing = cmp.Or(job.Failing, s.Base.Since.Add(p.FullEvery))
+		} else if s.fullErr != nil && s.Renew {
+			job.Failing = cmp.Or(job.Failing, s.fullFailing)
 		}
 	}
 	slices.SortFunc(stuck, func(a, b sink.StuckStore) int {

@@ -18,7 +18,6 @@ type store struct {
 	head api.Head // as of the last round
 	// behind is a time by which the backup has all acknowledged writes, unless it has all those of the last round.
 	behind time.Time
-	broken bool          // no section can continue Tip
 	next   *archive.Base // a full backup that is uploaded, and replaces Base once a section has caught up from it
 	// The hash of the options, and the number of erasures, when that backup began.
 	nextOptions, nextErasures uint64
@@ -28,6 +27,7 @@ type store struct {
 	busy, fullBusy   bool      // it has a task, or a section that awaits its pack
 	err, fullErr     error     // why the last task has failed
 	tried, fullTried time.Time // when that task ran
+	fullFailing      time.Time // since when each full backup has failed
 }
 
 // smallStore is up to how many events a new store begins with a section, which needs no upload of its own.
@@ -49,7 +49,7 @@ func (p *Process) isCurrent(s *store) bool {
 		!h.History.Differs(tip.History) && h.Applied == tip.Applied && h.Position == tip.Position &&
 			!s.read.Before(p.survey.Connected)
 	return same && !h.Unsure && h.Incarnation == s.Incarnation && h.Erasures == s.Listed &&
-		s.Base != nil && !s.broken && s.Options == p.survey.Options(s.Key)
+		s.Base != nil && !s.Broken && s.Options == p.survey.Options(s.Key)
 }
 
 // plan queues the tasks of a round.
@@ -88,7 +88,7 @@ func (p *Process) plan(point time.Time, heads map[string]api.Head) {
 
 func (p *Process) queue(s *store) {
 	t := &p.tasks
-	continues := s.next != nil || s.Base != nil && !s.broken || s.Base == nil && s.head.Position <= smallStore
+	continues := s.next != nil || s.Base != nil && !s.Broken || s.Base == nil && s.head.Position <= smallStore
 	switch {
 	case s.busy || !continues || s.behind.IsZero() && s.next == nil:
 	case s.err != nil || s.head.Unsure || s.head.Incarnation != s.Incarnation: // it may keep a worker waiting
@@ -128,8 +128,9 @@ func (p *Process) renew(s *store) {
 // lose records that the backup has the store only up to a time, and cannot be continued.
 func (p *Process) lose(s *store, upTo time.Time) {
 	p.renew(s)
+	p.log.touch(s.Life, nil)
 	upTo = cmp.Or(upTo, s.Created)
-	s.broken, s.behind = true, slices.MinFunc([]time.Time{upTo, cmp.Or(s.behind, upTo)}, time.Time.Compare)
+	s.Broken, s.behind = true, slices.MinFunc([]time.Time{upTo, cmp.Or(s.behind, upTo)}, time.Time.Compare)
 }
 
 // section is the result of a task that catches up with a store.
@@ -208,7 +209,7 @@ func (p *Process) commit(sec *section, pack time.Time) {
 	s := sec.store
 	s.busy, s.err, s.read = false, nil, sec.point
 	if sec.base != nil {
-		s.Base, s.Tip, s.Renew, s.broken = sec.base, sec.from, false, false
+		s.Base, s.Tip, s.Renew, s.Broken = sec.base, sec.from, false, false
 	}
 	adopts := sec.base != nil && sec.base == s.next
 	// A full backup may have the events of a stream that was erased while it was read, so it must not stay.
@@ -222,7 +223,7 @@ func (p *Process) commit(sec *section, pack time.Time) {
 		s.Options = sec.options
 		p.log.touch(s.Life, nil)
 	}
-	if s.broken { // the upkeep has found damage meanwhile
+	if s.Broken { // the upkeep has found damage meanwhile
 		return
 	}
 	if s.behind = sec.point; sec.point.Equal(p.point) || p.isCurrent(s) {
@@ -252,6 +253,9 @@ func (p *Process) backUp(s *store) task {
 		return func() {
 			if err != nil && ctx.Err() == nil && s.Deleted.IsZero() {
 				p.storeFailed(s.Store, s.fullErr, err)
+			}
+			if s.fullErr == nil {
+				s.fullFailing = p.point
 			}
 			s.fullBusy, s.fullErr, s.fullTried, s.next = false, err, time.Now(), base
 		}

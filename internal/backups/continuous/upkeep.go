@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/quorate/quorate/client"
@@ -29,6 +30,11 @@ func isOurs(name string) bool {
 	_, isEntry := archive.ParseEntry(name)
 	_, isFull := archive.ParseFull(name)
 	return isEntry || isFull
+}
+
+// isOtherBackup reports whether the object is of a backup that is not continuous.
+func isOtherBackup(name string) bool {
+	return name == archive.CatalogueFile || strings.HasSuffix(name, "Z.backup") && strings.Count(name, "/") == 1
 }
 
 // needs is what the states of a backup refer to.
@@ -73,10 +79,16 @@ func (p *Process) beginUpkeep(ctx context.Context) {
 			bases[s] = s.Base
 		}
 	}
+	var deleted []*archive.Life
+	for _, l := range p.catalogue.Lives {
+		if !l.Deleted.IsZero() && l.Erased.IsZero() && (p.KeepFor == 0 || l.Deleted.After(horizon)) {
+			deleted = append(deleted, l)
+		}
+	}
 	written, owner, resumed := p.log.written, p.owner(), p.log.resumed
 	u.began, u.running = time.Now(), true
 	p.tasks.start(ctx, func(ctx context.Context) func() {
-		has, err := p.list(ctx)
+		has, other, err := p.list(ctx)
 		listed, needed := err == nil, keep.since
 		log := archive.Reader{Bucket: p.Bucket}.LogOf(has)
 		if listed {
@@ -85,9 +97,13 @@ func (p *Process) beginUpkeep(ctx context.Context) {
 		if err == nil && p.KeepFor > 0 {
 			err = p.prune(ctx, log, has, horizon, keep)
 		}
+		if err == nil && p.KeepFor > 0 && other != "" {
+			err = fmt.Errorf("another job has written backups such as %s, which nothing prunes; remove them", other)
+		}
 		return func() {
 			if listed {
 				p.verify(has, bases, written, needed)
+				p.verifyDeleted(has, deleted)
 			}
 			if err == nil && p.KeepFor > 0 {
 				p.forget(horizon.Add(-p.FullEvery))
@@ -108,17 +124,20 @@ func (p *Process) upkeepEnded(ctx context.Context, err error) {
 	}
 }
 
-func (p *Process) list(ctx context.Context) (inventory, error) {
-	has := make(inventory)
+// list also returns an object of another kind of backup, if there is one.
+func (p *Process) list(ctx context.Context) (has inventory, other string, _ error) {
+	has = make(inventory)
 	for o, err := range p.Bucket.List(ctx, "") {
 		if err != nil {
-			return nil, err
+			return nil, "", err
 		}
 		if isOurs(o.Name) {
 			has[o.Name] = o.Size
+		} else if isOtherBackup(o.Name) {
+			other = o.Name
 		}
 	}
-	return has, nil
+	return has, other, nil
 }
 
 // verify makes up for lost objects. bases and written are from before the list, and the log is needed since a time.
@@ -156,6 +175,19 @@ func (p *Process) verify(has inventory, bases map[*store]*archive.Base, written 
 			"affects", english.Count(len(stores), "store"), "stores", stores[:min(len(stores), mostNamed)])
 	}
 	p.status.change(func(s *Status) { s.LostObjects += len(affected) })
+}
+
+// verifyDeleted names each lost full backup of a deleted store once. Nothing can replace it.
+func (p *Process) verifyDeleted(has inventory, lives []*archive.Life) {
+	for _, l := range lives {
+		if b := l.Base; b != nil && b.Object != "" && has[b.Object] != b.Size && !l.Broken {
+			l.Broken = true
+			p.log.touch(l, nil)
+			p.Log.Error("an object is missing or truncated, so a deleted store cannot be restored; "+
+				"check that no lifecycle rule expires objects", "object", b.Object, "store", l.Store)
+			p.status.change(func(s *Status) { s.LostObjects++ })
+		}
+	}
 }
 
 // prune deletes what no restore to the horizon or a later time needs, and what keep does not have. It spares

@@ -29,6 +29,8 @@ type Cluster struct {
 	// Progress is called after each store, and Warn with what the user should know. No two calls overlap.
 	Progress func(*Result)
 	Warn     func(format string, args ...any)
+	// IsShutOut reports whether the cluster has closed the client's connection for lack of a user. It may be nil.
+	IsShutOut func() bool
 
 	target        target
 	mu            sync.Mutex // guards what follows
@@ -146,8 +148,7 @@ func (c *Cluster) restoreStores(ctx context.Context) error {
 // mayPass reports whether the error is one of the cluster, the bucket or this machine, and not of a store's backup.
 func mayPass(err error) bool {
 	if refusal, ok := errors.AsType[*api.Error](err); ok {
-		return !errors.Is(refusal, api.ErrStoreNotEmpty) && !errors.Is(refusal, api.ErrRestoreRefused) &&
-			!errors.Is(refusal, api.ErrRestoring)
+		return !errors.Is(refusal, api.ErrStoreNotEmpty) && !errors.Is(refusal, api.ErrRestoreRefused)
 	}
 	return errors.As(err, new(unavailable)) || errors.As(err, new(archive.SpoolError)) ||
 		errors.Is(err, context.Canceled)
@@ -171,7 +172,13 @@ func (c *Cluster) restoreStore(ctx context.Context, s *Store) (_ *Opened, before
 			o.Warnings = append(o.Warnings, "it is created without --"+option+", which does not fit this cluster")
 		},
 	})
-	if err != nil && !errors.As(err, new(*api.Error)) {
+	if err == nil && before {
+		err = c.target.compareErasures(ctx, o)
+	}
+	if errors.Is(err, api.ErrRestoring) {
+		err = api.ErrRestoring.With("an earlier run has left it half restored from another state of the backup; "+
+			"delete it, and restore it with --stores %s", s.Name)
+	} else if err != nil && !errors.As(err, new(*api.Error)) {
 		err = unavailable{err}
 	}
 	return o, before, err

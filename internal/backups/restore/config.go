@@ -13,6 +13,7 @@ import (
 	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/internal/backups/archive"
 	"github.com/quorate/quorate/internal/backups/bucket"
+	"github.com/quorate/quorate/internal/base/english"
 )
 
 // This file restores what a cluster has beside its stores.
@@ -32,7 +33,7 @@ type target struct {
 func (t *target) admit(ctx context.Context, o *Opened, byName bool) error {
 	h := &o.Backup.Header
 	for _, l := range t.names[h.Store] {
-		if l.Incarnation <= h.Incarnation || l.Deleted.IsZero() {
+		if l.Incarnation < h.Incarnation || l.Incarnation == h.Incarnation && l.Erased.IsZero() || l.Deleted.IsZero() {
 			continue
 		} else if !byName || !l.Erased.IsZero() {
 			return &LeftOut{Store: h.Store, Reason: DeletedHere}
@@ -43,6 +44,20 @@ func (t *target) admit(ctx context.Context, o *Opened, byName bool) error {
 		}
 	}
 	return nil
+}
+
+// compareErasures warns of erasures that the backup has learnt of since an earlier run restored the store.
+func (t *target) compareErasures(ctx context.Context, o *Opened) error {
+	lives := t.names[o.Backup.Header.Store]
+	if len(o.Erased) == 0 || len(lives) == 0 {
+		return nil
+	}
+	has, err := t.survey.ReadErasures(ctx, lives[len(lives)-1].Key, 0, false)
+	if n := len((&archive.Life{Erasures: has.List}).AddErasures(o.Erased)); err == nil && n > 0 {
+		o.Warnings = append(o.Warnings, fmt.Sprintf("warning: %s erased in the old cluster after an earlier run, "+
+			"and not in this one; erase them here too", english.Were(n, "stream")))
+	}
+	return err
 }
 
 // has reports whether a store of the name exists.
@@ -211,6 +226,11 @@ func (c *Cluster) restoreUsers(ctx context.Context) error {
 	if err != nil || config.Time.IsZero() {
 		return err
 	}
+	for _, name := range slices.Sorted(maps.Keys(c.target.users)) {
+		if c.target.users[name] != nil && config.Users[name] == nil {
+			c.Warn("user %s stays in this cluster, although the backup does not have it", name)
+		}
+	}
 	want, has := config.Settings, c.target.settings
 	if (has.Required || !want.Required) && (want.NameUsers || !has.NameUsers) {
 		return nil
@@ -221,6 +241,8 @@ func (c *Cluster) restoreUsers(ctx context.Context) error {
 	if errors.Is(err, api.ErrBadRequest) {
 		return errors.New("everything is restored, but THE CLUSTER ADMITS CLIENTS WITHOUT A USER, " +
 			"since the backup has no cluster admin; restart the nodes with --admin, and run quorate auth require")
+	} else if c.target.survey.Who.User == "" && c.IsShutOut != nil && c.IsShutOut() { // so it has taken effect
+		return nil
 	}
 	return err
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/internal/backups/archive"
 	"github.com/quorate/quorate/internal/backups/rewind"
+	"github.com/quorate/quorate/internal/base/english"
 )
 
 // Request says what is wanted of a backup.
@@ -190,11 +191,35 @@ func (s *Source) addErasures(o *Opened, key archive.Key) {
 		if l.Incarnation < key.Incarnation {
 			continue
 		}
-		o.Erased = append(o.Erased, l.Erasures...)
+		if o.Erased = append(o.Erased, l.Erasures...); l.Key == key {
+			o.warnOfUndone(l)
+		}
 		if !l.Deleted.IsZero() && (l.Partial || !l.Settled) {
 			o.Warnings = append(o.Warnings, fmt.Sprintf("streams that were erased just before the store was deleted, "+
 				"at %s, may be back; erase them again", rewind.Stamp(l.Deleted.Truncate(time.Second))))
 		}
+	}
+}
+
+// warnOfUndone says what a restore of the store's newest state may lack, if the cluster has gone back in time.
+func (o *Opened) warnOfUndone(l *archive.Life) {
+	moment := o.Backup.Files.Last().Moment
+	if moment.Before(l.Tip.Time) {
+		return
+	}
+	if l.Renew && !l.Broken {
+		o.Warnings = append(o.Warnings, "its full backup was still due; if the cluster had just gone back in time, "+
+			"streams may be missing whose delete that undid")
+	}
+	if len(l.Erasures) == 0 {
+		return
+	}
+	own, _ := o.Backup.Files.Erasures() // the files have been checked
+	undone := slices.DeleteFunc((&archive.Life{Erasures: own}).AddErasures(l.Erasures),
+		func(e api.Erasure) bool { return e.Time.After(moment) })
+	if len(undone) > 0 {
+		o.Warnings = append(o.Warnings, fmt.Sprintf("warning: the cluster went back in time and forgot %s; "+
+			"those streams are erased again, with their later events", english.Count(len(undone), "erasure")))
 	}
 }
 

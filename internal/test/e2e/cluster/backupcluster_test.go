@@ -19,7 +19,8 @@ func TestAFolderRestoresACluster(t *testing.T) {
 	t.Parallel()
 	old, fresh, third := e2e.StartGuarded(t, 1), e2e.StartGuarded(t, 1), testcluster.Start(t, 1)
 	sh := e2e.NewReaderShell(t, "NATS_URL="+old.Nodes[0].URL(), "NATS_CREDS="+e2e.CredsOf(t, old.Boss),
-		"FRESH=--server="+fresh.Nodes[0].URL()+" --creds="+e2e.CredsOf(t, fresh.Boss), "THIRD="+third.Nodes[0].URL())
+		"FRESH=--server="+fresh.Nodes[0].URL()+" --creds="+e2e.CredsOf(t, fresh.Boss), "THIRD="+third.Nodes[0].URL(),
+		"OPEN="+testcluster.Start(t, 1).Nodes[0].URL())
 	sh.Paste(`quorate auth add job --role backup --store '*'; quorate auth add older --role admin --store '*'
 		quorate auth add shop --role writer --store 't-*' --token | sed -n 's/.*again: //p' > token
 		for s in t-a t-b t-erased t-deleted; do quorate store create $s; quorate append $s p T 1; done
@@ -38,6 +39,7 @@ func TestAFolderRestoresACluster(t *testing.T) {
 	sh.PasteSaying(`quorate restore x dir/t-erased --check; ! quorate restore x dir --from t-erased`,
 		"this backup brings it back", "no restore brings it back")
 	sh.PasteSaying(`! quorate restore --all dir --check --stores ''; ! quorate backup --all new --encrypt-to ''
+		! quorate backup --all s3:bucket; ! quorate backup --all remote:bucket --keep-for 1d
 		! quorate restore --all dir; ! quorate backup --all dir --follow`,
 		"--stores is empty", "--encrypt-to is empty", "--all needs a new one", "give an empty folder")
 
@@ -52,6 +54,9 @@ func TestAFolderRestoresACluster(t *testing.T) {
 		"DAMAGE: t-a/: the files after", "It affects t-a.")
 	sh.PasteSaying(`cp -r dir early; rm early/cluster.catalogue; env -u NATS_CREDS quorate -s $THIRD restore --all early`,
 		"even if it was deleted or erased", "Restored 5 of 5 stores")
+	sh.PasteSaying(`quorate auth add boss --role cluster-admin; quorate backup --all guarded
+		env -u NATS_CREDS quorate -s $OPEN restore --all guarded; ! env -u NATS_CREDS quorate -s $OPEN store list`,
+		"admits clients without a user until", "Recovery point: ")
 	sh.PasteSaying("quorate $FRESH backup --all dir --continue; quorate restore --all dir --check",
 		"whose catalogue is kept as", "another cluster has written", "3 of 3 stores")
 }
@@ -212,6 +217,7 @@ func TestContinuousBackupAfterGoingBack(t *testing.T) {
 		quorate store create twice; quorate append twice p Kept 1; date '+%F %T.%6N' > then
 		quorate append twice p Later 1; quorate stream erase s y --wait 0s; quorate backup --all dir --keep-for 1d
 		quorate $FRESH restore --all dir --up-to "$(cat then)"`)
+	sh.PasteSaying("quorate restore --all dir --check", "forgot 1 erasure")
 	e2e.WantStored(t, fresh.Client().Store("s"), "kept T 1", "z T 1")
 	e2e.WantStored(t, fresh.Client().Store("twice"), "p Kept 1")
 }

@@ -139,7 +139,7 @@ func TestLoseEveryNodeWithCeph(t *testing.T) {
 func loseEveryNode(t *testing.T, bucket *testbucket.Service) {
 	const source = "s3://" + testbucket.Name + "/prod"
 	old, l := e2e.StartGuarded(t, 3), new(writeLedger)
-	key, _ := age.GenerateX25519Identity()
+	key, _ := age.GenerateHybridIdentity()
 	app := old.AddUser("app", e2e.GrantOf(api.Writer, "shop-*"))
 	asApp := []string{"NATS_CREDS=" + e2e.CredsOf(t, app)}
 	asBackup := append(bucket.Variables(), "NATS_CREDS="+e2e.CredsOf(t,
