@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -34,7 +35,7 @@ type continuousFlags struct {
 }
 
 type bucketFlags struct {
-	S3Role bool `name:"s3-role" help:"Get the bucket's keys from the cloud, for the role of the machine or the pod."`
+	S3Role bool `name:"s3-role" help:"Get the bucket's keys from the cloud, for the role of the machine or the pod." env:"QUORATE_S3_ROLE"`
 }
 
 // otherScheme matches the address of a service that is not supported, or a mistyped s3://.
@@ -91,11 +92,17 @@ func (c *backupCmd) continuousConfig() (config continuous.Config, err error) {
 	case c.Follow && *c.ExpectEvery > 0 && *c.ExpectEvery < config.Every:
 		return config, usagef("--expect-every is at least --every, which is %s", shell.Days(config.Every))
 	}
+	if _, isSet := os.LookupEnv("QUORATE_ENCRYPT_TO"); isSet && len(c.EncryptTo) == 0 {
+		return config, usagef("QUORATE_ENCRYPT_TO is empty; give it a key, or unset it for a backup in clear")
+	}
 	if config.Keys, err = archive.ParsePublicKeys(c.EncryptTo); err != nil {
 		return config, usagef("--encrypt-to: %w", err)
 	}
 	config.Bucket, err = c.open(c.All)
 	if dir, isFolder := config.Bucket.(bucket.Folder); isFolder && err == nil {
+		if parent := filepath.Dir(string(dir)); !backups.IsFolder(parent) {
+			return config, fmt.Errorf("there is no folder %s; create it, or mount its disk", parent)
+		}
 		err = backups.MakeFolder(string(dir))
 	}
 	return config, err
@@ -120,7 +127,11 @@ func (c *backupCmd) runContinuous(e *env) error {
 	config.Client, config.Log = cl, c.logger(e).With("backup", config.Bucket.String())
 	p := continuous.New(config)
 	if c.Follow {
-		return p.Serve(e.ctx, c.HTTP)
+		err := p.Serve(e.ctx, c.HTTP)
+		if errors.As(err, new(continuous.Refusal)) { // systemd must not start it again
+			return usageError{err}
+		}
+		return err
 	}
 	if err := p.Once(e.ctx); err != nil {
 		return err

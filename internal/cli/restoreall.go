@@ -103,6 +103,9 @@ func warnOfSource(s *restore.Source, warn func(format string, args ...any)) {
 		warn("warning: another cluster has written to the folder before; to restore that one, rename %s to %s",
 			someOf(s.Others), archive.CatalogueFile)
 	}
+	if c := s.Catalogue; c != nil && len(c.Stores) > 0 && !slices.Contains(c.Stores, "*") {
+		warn("warning: the backup's user could read only the stores %s", strings.Join(c.Stores, ", "))
+	}
 	if s.Expired {
 		warn("warning: --up-to is longer ago than --keep-for, so objects from then may have been pruned")
 	}

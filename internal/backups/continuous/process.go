@@ -70,7 +70,8 @@ type Refusal struct{ error }
 // lastRound is how long a process that is asked to stop may take for its last round.
 const lastRound = 5 * time.Second
 
-// Follow backs up until asked is done, and then runs a last round. It waits out any error but a Refusal.
+// Follow backs up until asked is done, and then runs a last round. It waits out any error but a Refusal,
+// or a connection that is closed for good.
 func (p *Process) Follow(asked context.Context) error {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(asked))
 	defer context.AfterFunc(asked, func() { watch.Pause(ctx, lastRound); cancel() })()
@@ -81,8 +82,7 @@ func (p *Process) Follow(asked context.Context) error {
 		began := time.Now()
 		err := p.round(ctx, began.Add(min(p.Every, max(3*time.Second, p.Every/2))))
 		if conn := p.Client.Conn(); conn.IsClosed() {
-			return Refusal{fmt.Errorf("the connection to the cluster is closed for good: %w",
-				cmp.Or(conn.LastError(), err))}
+			return fmt.Errorf("the connection to the cluster is closed for good: %w", cmp.Or(conn.LastError(), err))
 		} else if errors.As(err, new(Refusal)) {
 			return err
 		} else if errors.As(p.upkeep.err, new(Refusal)) {
@@ -290,6 +290,7 @@ func (p *Process) beginEmpty(ctx context.Context) error {
 				"give an empty folder or prefix", p.Bucket, o.Name)}
 		}
 	}
+	p.Log.Warn("the destination is empty, so a new backup begins")
 	p.catalogue = archive.NewCatalogue(p.survey.Who.Cluster)
 	p.logSettings(ctx)
 	return nil

@@ -290,7 +290,7 @@ func TestAProcessThatStopsRunsALastRound(t *testing.T) {
 	check(<-ended)
 	s.wantHeld("a")
 	s.Client.Conn().Close()
-	if err := New(s.Config).Follow(s.ctx); !errors.As(err, new(Refusal)) {
+	if err := New(s.Config).Follow(s.ctx); err == nil {
 		t.Errorf("without a connection: %v", err)
 	}
 }
@@ -577,6 +577,17 @@ func TestARestoreIsRepeatable(t *testing.T) {
 	byName.Source.Catalogue.ByName()["a"][0].AddErasures([]api.Erasure{{Hash: api.StreamHash("s"), Time: time.Now()}})
 	if must(byName.Run(s.ctx)); !strings.Contains(warnings, "erase them here too") {
 		t.Errorf("after a further erasure in the old cluster: %s", warnings)
+	}
+	s.Bucket = bucket.Folder(t.TempDir())
+	must(s.Client.CreateStore(s.ctx, "late", api.ConfigPutRequest{}))
+	check(s.start().Once(s.ctx))
+	again := quoratetest.Start(t)
+	s.all(again)
+	s.add("late", "s", "1")
+	check(s.start().Once(s.ctx))
+	s.all(again) // replaces the empty store
+	if r := s.all(again); r.Before != 4 {
+		t.Errorf("a restore takes its own delete for the user's: %+v", r)
 	}
 	inUse := restore.Cluster{Source: must(s.open(time.Time{}, "*")), Timeout: time.Minute}
 	inUse.Client = quoratetest.Start(t, quoratetest.WithStores("other"))

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"reflect"
 	"slices"
+	"time"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
@@ -35,7 +36,15 @@ func (t *target) admit(ctx context.Context, o *Opened, byName bool) error {
 	for _, l := range t.names[h.Store] {
 		if l.Incarnation < h.Incarnation || l.Incarnation == h.Incarnation && l.Erased.IsZero() || l.Deleted.IsZero() {
 			continue
-		} else if !byName || !l.Erased.IsZero() {
+		}
+		if !byName && t.has(h.Store) { // a restore deletes an empty store to create its own
+			record, err := within(ctx, t.survey.Timeout, t.survey.Client.StoreRecord, h.Store)
+			if err != nil {
+				return unavailable{err}
+			}
+			byName = len(record.SameAs) > 0
+		}
+		if !byName || !l.Erased.IsZero() {
 			return &LeftOut{Store: h.Store, Reason: DeletedHere}
 		}
 		erasures, err := t.survey.ReadErasures(ctx, l.Key, 0, true)
@@ -65,9 +74,11 @@ func (t *target) has(store string) bool {
 	return slices.ContainsFunc(t.names[store], func(l *archive.Life) bool { return l.Deleted.IsZero() })
 }
 
-// ask runs a request about the configuration.
-func ask[Q, A any](ctx context.Context, c *Cluster, send func(context.Context, Q) (A, error), q Q) (A, error) {
-	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+// within runs a request about the configuration.
+func within[Q, A any](
+	ctx context.Context, limit time.Duration, send func(context.Context, Q) (A, error), q Q,
+) (A, error) {
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	return send(ctx, q)
 }
@@ -97,7 +108,7 @@ func (c *Cluster) inspect(ctx context.Context) error {
 		return errors.New("this is the cluster that was backed up, and --all needs a new one; " + byItself)
 	}
 	origin := api.ConfigRestoreRequest{Origin: cmp.Or(c.result.Cluster, "unknown")}
-	if _, err := ask(ctx, c, c.Client.RestoreConfig, origin); errors.Is(err, api.ErrStoreNotEmpty) {
+	if _, err := within(ctx, c.Timeout, c.Client.RestoreConfig, origin); errors.Is(err, api.ErrStoreNotEmpty) {
 		refusal, _ := errors.AsType[*api.Error](err)
 		return fmt.Errorf("%s, and --all needs an empty one; check --server, or %s", refusal.Description, byItself)
 	} else if err != nil {
@@ -111,7 +122,7 @@ func (c *Cluster) inspect(ctx context.Context) error {
 	}
 	t.users, t.followers = make(map[string]*api.UserPutRequest), make(map[string]*api.FollowerRecord)
 	for page := new(api.CatalogueResponse); !page.End; {
-		if page, err = ask(ctx, c, c.Client.Catalogue, api.CatalogueRequest{After: page.Next}); err != nil {
+		if page, err = within(ctx, c.Timeout, c.Client.Catalogue, api.CatalogueRequest{After: page.Next}); err != nil {
 			return err
 		}
 		for _, u := range page.Users {
@@ -146,7 +157,7 @@ func (c *Cluster) restoreSettings(ctx context.Context) error {
 		changes = append(changes, api.ClusterSetRequest{Thresholds: want.Thresholds})
 	}
 	for _, change := range changes {
-		if _, err := ask(ctx, c, c.Client.SetCluster, change); errors.Is(err, api.ErrBadRequest) {
+		if _, err := within(ctx, c.Timeout, c.Client.SetCluster, change); errors.Is(err, api.ErrBadRequest) {
 			refusal, _ := errors.AsType[*api.Error](err)
 			c.Warn("a setting does not fit this cluster, and keeps its default: %s", refusal.Description)
 		} else if err != nil {
@@ -157,8 +168,9 @@ func (c *Cluster) restoreSettings(ctx context.Context) error {
 }
 
 // restoreEnded records the stores that were deleted or erased, so that followers learn of them, and proofs remain.
+// Those that were created after the point count as deleted, so that their incarnations are not given out again.
 func (c *Cluster) restoreEnded(ctx context.Context) error {
-	s, at := c.Source, c.Source.request.at()
+	s := c.Source
 	var all []api.EndedStore
 	for _, name := range slices.Sorted(maps.Keys(s.names)) {
 		if !s.request.wants(name) || c.target.names[name] != nil {
@@ -171,8 +183,8 @@ func (c *Cluster) restoreEnded(ctx context.Context) error {
 				e.Erased, e.ErasedAt = l.Incarnation, l.Erased
 			}
 			// A store that exists may continue a deleted one, whose incarnation its clients still know.
-			if !l.Erased.IsZero() || live == nil && !l.Deleted.IsZero() && (at.IsZero() || !l.Deleted.After(at)) {
-				e.Incarnation, e.Time = l.Incarnation, l.Deleted
+			if !l.Erased.IsZero() || live == nil {
+				e.Incarnation, e.Time = l.Incarnation, cmp.Or(l.Deleted, l.Created)
 			}
 		}
 		if e.Incarnation > 0 {
@@ -180,7 +192,7 @@ func (c *Cluster) restoreEnded(ctx context.Context) error {
 		}
 	}
 	for some := range slices.Chunk(all, api.MaxStoreChanges/4) {
-		if _, err := ask(ctx, c, c.Client.RestoreConfig, api.ConfigRestoreRequest{Ended: some}); err != nil {
+		if _, err := within(ctx, c.Timeout, c.Client.RestoreConfig, api.ConfigRestoreRequest{Ended: some}); err != nil {
 			return fmt.Errorf("record the deleted and erased stores: %w", err)
 		}
 	}
@@ -195,7 +207,8 @@ func (c *Cluster) restoreFollowers(ctx context.Context) error {
 		}
 	}
 	for some := range slices.Chunk(all, api.MaxStoreChanges/4) {
-		if _, err := ask(ctx, c, c.Client.RestoreConfig, api.ConfigRestoreRequest{Followers: some}); err != nil {
+		if _, err := within(ctx, c.Timeout, c.Client.RestoreConfig,
+			api.ConfigRestoreRequest{Followers: some}); err != nil {
 			return fmt.Errorf("register the followers of patterns: %w", err)
 		}
 	}
@@ -208,7 +221,7 @@ func (c *Cluster) restoreUsers(ctx context.Context) error {
 		has, known := c.target.users[name]
 		var err error
 		if !known {
-			_, err = ask(ctx, c, func(ctx context.Context, r api.UserPutRequest) (*api.UserResponse, error) {
+			_, err = within(ctx, c.Timeout, func(ctx context.Context, r api.UserPutRequest) (*api.UserResponse, error) {
 				return c.Client.PutUser(ctx, name, r)
 			}, *config.Users[name])
 		}
@@ -236,7 +249,7 @@ func (c *Cluster) restoreUsers(ctx context.Context) error {
 		return nil
 	}
 	// A restore never lets in more clients than the cluster did.
-	_, err = ask(ctx, c, c.Client.SetAuth,
+	_, err = within(ctx, c.Timeout, c.Client.SetAuth,
 		api.AuthRequest{Required: new(want.Required || has.Required), NameUsers: &want.NameUsers})
 	if errors.Is(err, api.ErrBadRequest) {
 		return errors.New("everything is restored, but THE CLUSTER ADMITS CLIENTS WITHOUT A USER, " +

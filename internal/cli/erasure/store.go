@@ -152,7 +152,8 @@ func (r *StoreReport) Print(w io.Writer) {
 	}
 	PrintBackups(w, api.Erasure{Time: r.Erasure.Time})
 	for _, destination := range r.Continuous {
-		fmt.Fprintf(w, "The continuous backup to %q has it until --keep-for and a day have passed.\n", destination)
+		fmt.Fprintf(w, "The continuous backup to %q has it; with --keep-for, for that period and --full-every.\n",
+			destination)
 	}
 	if b := r.Backup; b != nil {
 		fmt.Fprintf(w, "The last one that was reported is of %s, at position %d.\n",

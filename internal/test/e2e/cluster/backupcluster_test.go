@@ -39,9 +39,11 @@ func TestAFolderRestoresACluster(t *testing.T) {
 	sh.PasteSaying(`quorate restore x dir/t-erased --check; ! quorate restore x dir --from t-erased`,
 		"this backup brings it back", "no restore brings it back")
 	sh.PasteSaying(`! quorate restore --all dir --check --stores ''; ! quorate backup --all new --encrypt-to ''
+		! QUORATE_ENCRYPT_TO= quorate backup --all new --keep-for 1d; ! quorate backup --all un/mounted --keep-for 1d
 		! quorate backup --all s3:bucket; ! quorate backup --all remote:bucket --keep-for 1d
 		! quorate restore --all dir; ! quorate backup --all dir --follow`,
-		"--stores is empty", "--encrypt-to is empty", "--all needs a new one", "give an empty folder")
+		"--stores is empty", "--encrypt-to is empty", "QUORATE_ENCRYPT_TO is empty", "mount its disk",
+		"with ./ before a name", "--all needs a new one", "give an empty folder")
 
 	sh.PasteSaying("quorate $FRESH backup --all dir --continue", "the catalogue stays")
 	sh.PasteSaying("quorate $FRESH restore --all dir --stores t-a,t-late", "Restored 2 of 2 stores")

@@ -166,7 +166,8 @@ func TestEraseAStoreWhileANodeIsAway(t *testing.T) {
 
 		const all = "GONE[A-Z]+" // a fixed prefix makes the search fast
 		n3.Kill()
-		if res, err := x.cl.EraseStore(x.ctx, "alone", api.StoreEraseRequest{}); err != nil ||
+		// With an incarnation, the client repeats a request that it has sent to the dead node.
+		if res, err := x.cl.EraseStore(x.ctx, "alone", api.StoreEraseRequest{Incarnation: 1}); err != nil ||
 			!strings.Contains(res.Warning, "do not reuse the name") {
 			t.Errorf("the erasure of a store whose only node is away: %+v, %v", res, err)
 		}

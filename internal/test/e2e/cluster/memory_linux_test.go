@@ -40,6 +40,8 @@ var megabyte = `"` + strings.Repeat("x", 1<<20-100) + `"`
 
 var manyReceipts = `{"receipts":[` + strings.Repeat(`"big.1.0.1.0.1.0",`, 999) + `"big.1.0.1.0.1.0"]}`
 
+const endedStore = `{"store":"ended","incarnation":1,"time":"2026-01-01T00:00:00Z"}`
+
 // costliest has an entry for each of api.Verbs.
 var costliest = map[string]costly{
 	"<store>.write.append.<stream>": {name: "w", payload: `{"events":[{"type":"T","data":` + megabyte + `}]}`},
@@ -107,6 +109,13 @@ var costliest = map[string]costly{
 	"config.write.erased_ack.<store>": {
 		name: "none", payload: `{"follower":"f","incarnation":1}`, refused: api.ErrConfigNotFound,
 	},
+	"config.write.backup_job": {
+		payload: `{"destination":"d","stores":["*"],"trouble":"` + strings.Repeat("x", api.MaxTrouble) + `"}`,
+	},
+	"config.write.restore": {
+		payload: `{"ended":[` + strings.Repeat(endedStore+",", api.MaxStoreChanges-1) + endedStore + `]}`,
+	},
+	"config.read.catalogue":               {},
 	"config.read.erased.<store>":          {name: "none", refused: api.ErrConfigNotFound},
 	"config.read.erasures":                {},
 	"config.write.user_put.<user>":        {name: "bob"},
