@@ -157,6 +157,9 @@ func (c *Client) renew(ctx context.Context, record *api.StoreRecord, b *Backup, 
 	if err != nil {
 		return err
 	}
+	if o.WholeCluster { // an earlier run has created it
+		record.Options = b.Header.Options
+	}
 	return c.createFor(ctx, record, b, o)
 }
 

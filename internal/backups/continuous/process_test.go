@@ -505,6 +505,20 @@ func TestAFullBackupThatOverlapsAnErasureIsReplaced(t *testing.T) {
 	}
 }
 
+func TestAnUnsureHeadHidesNoErasure(t *testing.T) {
+	s := newSite(t, "a")
+	s.add("a", "person", "1")
+	p := s.start()
+	s.round(p)
+	must(s.Client.Store("a").EraseStream(s.ctx, "person", api.EraseRequest{}))
+	for _, st := range p.stores {
+		st.head.Unsure = true
+		if p.catchUp(st)(s.ctx)(); len(st.Erasures) != 1 {
+			t.Errorf("%+v", st.Life)
+		}
+	}
+}
+
 func TestALargeStoreBeginsWithAFullBackup(t *testing.T) {
 	s := newSite(t, "large")
 	for range smallStore/1000 + 1 {
@@ -584,9 +598,10 @@ func TestARestoreIsRepeatable(t *testing.T) {
 	again := quoratetest.Start(t)
 	s.all(again)
 	s.add("late", "s", "1")
+	must(s.Client.CreateStore(s.ctx, "late", api.ConfigPutRequest{Options: &api.StoreOptions{Description: "new"}}))
 	check(s.start().Once(s.ctx))
 	s.all(again) // replaces the empty store
-	if r := s.all(again); r.Before != 4 {
+	if r := s.all(again); r.Before != 4 || must(again.StoreRecord(s.ctx, "late")).Options.Description != "new" {
 		t.Errorf("a restore takes its own delete for the user's: %+v", r)
 	}
 	inUse := restore.Cluster{Source: must(s.open(time.Time{}, "*")), Timeout: time.Minute}

@@ -42,13 +42,16 @@ func (p *Process) storeOf(l *archive.Life) *store {
 	return s
 }
 
+// hasHead reports whether the head is known to be the store's present one.
+func (s *store) hasHead() bool { return !s.head.Unsure && s.head.Incarnation == s.Incarnation }
+
 // isCurrent reports whether the store's head proves that the backup has all of it.
 func (p *Process) isCurrent(s *store) bool {
 	h, tip := &s.head, &s.Tip
 	same := h.History.Same(tip.History) || // Compat 0.4.0: its nodes know no histories
 		!h.History.Differs(tip.History) && h.Applied == tip.Applied && h.Position == tip.Position &&
 			!s.read.Before(p.survey.Connected)
-	return same && !h.Unsure && h.Incarnation == s.Incarnation && h.Erasures == s.Listed &&
+	return same && s.hasHead() && h.Erasures == s.Listed &&
 		s.Base != nil && !s.Broken && s.Options == p.survey.Options(s.Key)
 }
 
@@ -81,6 +84,9 @@ func (p *Process) plan(point time.Time, heads map[string]api.Head) {
 		if !s.behind.IsZero() && s.behind.Before(p.survey.Who.Started) && s.Base != nil {
 			p.renew(s)
 		}
+		if s.next != nil && s.next.Mark.Time.Before(p.survey.Who.Started) && (s.Renew || s.Base == nil) {
+			s.next = nil
+		}
 		p.queue(s)
 	}
 	p.tasks.sort()
@@ -91,7 +97,7 @@ func (p *Process) queue(s *store) {
 	continues := s.next != nil || s.Base != nil && !s.Broken || s.Base == nil && s.head.Position <= smallStore
 	switch {
 	case s.busy || !continues || s.behind.IsZero() && s.next == nil:
-	case s.err != nil || s.head.Unsure || s.head.Incarnation != s.Incarnation: // it may keep a worker waiting
+	case s.err != nil || !s.hasHead(): // it may keep a worker waiting
 		t.slow.waiting = append(t.slow.waiting, s)
 	default:
 		t.quick.waiting = append(t.quick.waiting, s)
@@ -158,7 +164,7 @@ func (p *Process) catchUp(s *store) task {
 	if known < listed {
 		listed = 0
 	}
-	asks := known != s.Listed
+	asks := known != s.Listed || !s.hasHead()
 	s.busy = true
 	return func(ctx context.Context) func() {
 		var erasures archive.Erasures
@@ -213,7 +219,7 @@ func (p *Process) commit(sec *section, pack time.Time) {
 	}
 	adopts := sec.base != nil && sec.base == s.next
 	// A full backup may have the events of a stream that was erased while it was read, so it must not stay.
-	if sec.advances() || adopts && s.head.Erasures != s.nextErasures {
+	if sec.advances() || adopts && max(s.head.Erasures, s.Listed) != s.nextErasures {
 		s.Advance(sec.to, pack)
 	}
 	if adopts {
@@ -231,12 +237,12 @@ func (p *Process) commit(sec *section, pack time.Time) {
 	}
 }
 
-// settle returns the task that reads the last erasures of a deleted store.
+// settle returns the task that reads the erasures of a deleted store.
 func (p *Process) settle(s *store) task {
-	key, listed := s.Key, s.Listed
+	key := s.Key
 	s.busy = true
 	return func(ctx context.Context) func() {
-		erasures, err := p.survey.ReadErasures(ctx, key, listed, true)
+		erasures, err := p.survey.ReadErasures(ctx, key, 0, true)
 		return func() {
 			s.busy, s.Settled, s.Partial = false, ctx.Err() == nil, err != nil
 			p.log.touch(s.Life, s.AddErasures(erasures.List))

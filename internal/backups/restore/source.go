@@ -191,14 +191,13 @@ func (s *Source) addErasures(o *Opened, key archive.Key) {
 		if l.Incarnation < key.Incarnation {
 			continue
 		}
-		if o.Erased = append(o.Erased, l.Erasures...); l.Key == key {
-			o.warnOfUndone(l)
-		}
+		o.Erased = append(o.Erased, l.Erasures...)
 		if !l.Deleted.IsZero() && (l.Partial || !l.Settled) {
 			o.Warnings = append(o.Warnings, fmt.Sprintf("streams that were erased just before the store was deleted, "+
 				"at %s, may be back; erase them again", rewind.Stamp(l.Deleted.Truncate(time.Second))))
 		}
 	}
+	o.warnOfUndone(s.Catalogue.Lives[key])
 }
 
 // warnOfUndone says what a restore of the store's newest state may lack, if the cluster has gone back in time.
@@ -211,11 +210,11 @@ func (o *Opened) warnOfUndone(l *archive.Life) {
 		o.Warnings = append(o.Warnings, "its full backup was still due; if the cluster had just gone back in time, "+
 			"streams may be missing whose delete that undid")
 	}
-	if len(l.Erasures) == 0 {
+	if len(o.Erased) == 0 {
 		return
 	}
 	own, _ := o.Backup.Files.Erasures() // the files have been checked
-	undone := slices.DeleteFunc((&archive.Life{Erasures: own}).AddErasures(l.Erasures),
+	undone := slices.DeleteFunc((&archive.Life{Erasures: own}).AddErasures(o.Erased),
 		func(e api.Erasure) bool { return e.Time.After(moment) })
 	if len(undone) > 0 {
 		o.Warnings = append(o.Warnings, fmt.Sprintf("warning: the cluster went back in time and forgot %s; "+
