@@ -32,7 +32,8 @@ type RestoreOptions struct {
 	// LeftOut is called with a summary of all erasures, right before the restore ends.
 	LeftOut func(LeftOut)
 
-	// WholeCluster says that the cluster is restored from the backup's one, and has its records of erased stores.
+	// WholeCluster says that the cluster is restored from the backup's one, and has its records of erased stores. An
+	// empty store that exists is then not recreated.
 	WholeCluster bool
 
 	// Subscriptions is called with the backup's subscriptions, apart from those that push. Consumers of patterns begin
@@ -65,7 +66,7 @@ func (c *Client) Restore(ctx context.Context, store string, b *Backup, o Restore
 		} else {
 			err = c.createFor(first, &api.StoreRecord{Store: store, Options: b.Header.Options}, b, o)
 		}
-	} else if err == nil {
+	} else if err == nil && !o.WholeCluster {
 		err = c.renew(first, record, b, o)
 	}
 	if errors.Is(err, api.ErrForbidden) {
@@ -156,9 +157,6 @@ func (c *Client) renew(ctx context.Context, record *api.StoreRecord, b *Backup, 
 	_, err = c.DeleteStore(ctx, record.Store, api.ConfigDeleteRequest{ExpectedVersion: &version})
 	if err != nil {
 		return err
-	}
-	if o.WholeCluster { // an earlier run has created it
-		record.Options = b.Header.Options
 	}
 	return c.createFor(ctx, record, b, o)
 }

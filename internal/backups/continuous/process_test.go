@@ -598,11 +598,12 @@ func TestARestoreIsRepeatable(t *testing.T) {
 	again := quoratetest.Start(t)
 	s.all(again)
 	s.add("late", "s", "1")
-	must(s.Client.CreateStore(s.ctx, "late", api.ConfigPutRequest{Options: &api.StoreOptions{Description: "new"}}))
+	must(s.Client.CreateStore(s.ctx, "taken", api.ConfigPutRequest{}))
+	must(again.CreateStore(s.ctx, "taken", api.ConfigPutRequest{}))
 	check(s.start().Once(s.ctx))
-	s.all(again) // replaces the empty store
-	if r := s.all(again); r.Before != 4 || must(again.StoreRecord(s.ctx, "late")).Options.Description != "new" {
-		t.Errorf("a restore takes its own delete for the user's: %+v", r)
+	s.all(again) // fills the empty store
+	if r := s.all(again); r.Before != 4 || len(r.Failed) != 1 || r.Failed[0].Store != "taken" {
+		t.Errorf("after a store has grown, and another has got the name of one here: %+v", r)
 	}
 	inUse := restore.Cluster{Source: must(s.open(time.Time{}, "*")), Timeout: time.Minute}
 	inUse.Client = quoratetest.Start(t, quoratetest.WithStores("other"))

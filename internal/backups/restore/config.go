@@ -34,23 +34,31 @@ type target struct {
 func (t *target) admit(ctx context.Context, o *Opened, byName bool) error {
 	h := &o.Backup.Header
 	for _, l := range t.names[h.Store] {
-		if l.Incarnation < h.Incarnation || l.Incarnation == h.Incarnation && l.Erased.IsZero() || l.Deleted.IsZero() {
-			continue
-		}
-		if !byName && t.has(h.Store) { // a restore deletes an empty store to create its own
-			record, err := within(ctx, t.survey.Timeout, t.survey.Client.StoreRecord, h.Store)
-			if err != nil {
-				return unavailable{err}
-			}
-			byName = len(record.SameAs) > 0
-		}
-		if !byName || !l.Erased.IsZero() {
+		isErased := l.Incarnation >= h.Incarnation && !l.Erased.IsZero()
+		// A record that restoreEnded has written has one time, and was never a store here.
+		isDeleted := l.Incarnation > h.Incarnation && l.Deleted.After(l.Created)
+		if isErased || isDeleted && !byName {
 			return &LeftOut{Store: h.Store, Reason: DeletedHere}
+		} else if !isDeleted {
+			continue
 		}
 		erasures, err := t.survey.ReadErasures(ctx, l.Key, 0, true)
 		if o.Erased = append(o.Erased, erasures.List...); err != nil {
 			o.Warnings = append(o.Warnings, "streams that were erased in this cluster may be back: "+err.Error())
 		}
+	}
+	if !t.has(h.Store) {
+		return nil
+	}
+	record, err := within(ctx, t.survey.Timeout, t.survey.Client.StoreRecord, h.Store)
+	if err != nil {
+		return unavailable{err}
+	} else if len(record.SameAs) == 0 {
+		return fmt.Errorf("this cluster has another store of that name; delete it and give --stores %s, "+
+			"or restore the backup's under another name with --from", h.Store)
+	}
+	if record.Options != h.Options {
+		o.Warnings = append(o.Warnings, "it keeps the options that it has here, which differ from the backup's")
 	}
 	return nil
 }
@@ -118,6 +126,9 @@ func (c *Cluster) inspect(ctx context.Context) error {
 		if t.has(l.Store) {
 			c.Warn("warning: store %s is left out as %s, but this cluster has one of that name; "+
 				"if an earlier run has restored it, remove it", l.Store, l.Reason)
+		} else if lives := t.names[l.Store]; l.Reason == Erased && lives != nil && lives[len(lives)-1].Erased.IsZero() {
+			c.Warn("warning: store %s is erased in the backup, but only deleted here; "+
+				"run quorate store erase --deleted %[1]s", l.Store)
 		}
 	}
 	t.users, t.followers = make(map[string]*api.UserPutRequest), make(map[string]*api.FollowerRecord)

@@ -191,7 +191,10 @@ func (s *Source) addErasures(o *Opened, key archive.Key) {
 		if l.Incarnation < key.Incarnation {
 			continue
 		}
-		o.Erased = append(o.Erased, l.Erasures...)
+		if o.Erased = append(o.Erased, l.Erasures...); l.Key != key && len(l.Erasures) > 0 {
+			o.Warnings = append(o.Warnings, fmt.Sprintf("a later store of this name has erased %s; "+
+				"streams of the same names are erased in this one too", english.Count(len(l.Erasures), "stream")))
+		}
 		if !l.Deleted.IsZero() && (l.Partial || !l.Settled) {
 			o.Warnings = append(o.Warnings, fmt.Sprintf("streams that were erased just before the store was deleted, "+
 				"at %s, may be back; erase them again", rewind.Stamp(l.Deleted.Truncate(time.Second))))
@@ -210,11 +213,11 @@ func (o *Opened) warnOfUndone(l *archive.Life) {
 		o.Warnings = append(o.Warnings, "its full backup was still due; if the cluster had just gone back in time, "+
 			"streams may be missing whose delete that undid")
 	}
-	if len(o.Erased) == 0 {
+	if len(l.Erasures) == 0 {
 		return
 	}
 	own, _ := o.Backup.Files.Erasures() // the files have been checked
-	undone := slices.DeleteFunc((&archive.Life{Erasures: own}).AddErasures(o.Erased),
+	undone := slices.DeleteFunc((&archive.Life{Erasures: own}).AddErasures(l.Erasures),
 		func(e api.Erasure) bool { return e.Time.After(moment) })
 	if len(undone) > 0 {
 		o.Warnings = append(o.Warnings, fmt.Sprintf("warning: the cluster went back in time and forgot %s; "+
