@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"maps"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -183,6 +184,28 @@ func TestOnlyS3CountsAsSuccess(t *testing.T) {
 	_, err := b.Get(t.Context(), "a")
 	if !errors.Is(err, errNotS3) || !errors.Is(b.Delete(t.Context(), []string{"a"}), errNotS3) {
 		t.Errorf("a proxy's 404 passes for a missing object: %v", err)
+	}
+}
+
+func TestAnUploadInPartsIsJudgedByItsObject(t *testing.T) {
+	s := testbucket.Start(t)
+	b, data := open(t, s, "/prod"), make([]byte, multipart+1)
+	for _, loses := range []string{"the answer", "a part"} {
+		s.Fail(func(w http.ResponseWriter, r *http.Request, service http.Handler) {
+			switch {
+			case loses == "the answer" && r.Method == http.MethodPost && r.URL.Query().Has("uploadId"):
+				service.ServeHTTP(httptest.NewRecorder(), r)
+				w.WriteHeader(http.StatusConflict)
+			case loses == "a part" && r.Method == http.MethodHead:
+				service.ServeHTTP(w, r)
+				w.Header().Set("Content-Length", "1")
+			default:
+				service.ServeHTTP(w, r)
+			}
+		})
+		if err := b.Put(t.Context(), "a", section(data)); (err == nil) != (loses == "the answer") {
+			t.Errorf("the service loses %s: %v", loses, err)
+		}
 	}
 }
 

@@ -134,8 +134,8 @@ var advice = map[string]string{
 	"AuthorizationHeaderMalformed": "check AWS_REGION",
 	"PermanentRedirect":            "check AWS_REGION",
 	"InvalidObjectState":           "the object is in an archive tier; have the service restore it first",
-	"QuotaExceeded":                "the bucket is full",
-	"XMinioStorageFull":            "the bucket is full",
+	"QuotaExceeded":                "the bucket is full; nothing is pruned until it has room for an upload",
+	"XMinioStorageFull":            "the bucket is full; nothing is pruned until it has room for an upload",
 }
 
 // failed describes the error of a request, if there is one.
@@ -158,12 +158,24 @@ func (s *S3) failed(doing, name string, err error) error {
 	return fmt.Errorf("%s %s%s/%s%s: %w", doing, scheme, s.bucket, s.prefix, name, err)
 }
 
+// multipart is the size from which the library uploads an object in parts.
+const multipart = 16 << 20
+
 // Put implements Bucket. It sends an MD5 sum, which every service checks, whereas some refuse newer checksums.
 func (s *S3) Put(ctx context.Context, name string, data *io.SectionReader) error {
 	info, err := s.client.Client.PutObject(ctx, s.bucket, s.prefix+name, io.NewSectionReader(data, 0, data.Size()),
 		data.Size(), minio.PutObjectOptions{SendContentMd5: true, DisableContentSha256: true})
 	if err == nil && info.ETag == "" {
 		err = errNotS3
+	}
+	if data.Size() >= multipart { // no sum covers the whole, and its last request cannot be repeated
+		has, unknown := s.client.StatObject(ctx, s.bucket, s.prefix+name, minio.StatObjectOptions{})
+		if unknown == nil && has.Size == data.Size() {
+			return nil
+		} else if unknown == nil {
+			unknown = fmt.Errorf("the service has kept %d of its %d bytes", has.Size, data.Size())
+		}
+		err = cmp.Or(err, unknown)
 	}
 	return s.failed("write", name, err)
 }

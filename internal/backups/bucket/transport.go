@@ -61,7 +61,7 @@ func (t onlyS3) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 	fits := true
 	switch found := res.StatusCode == http.StatusOK; {
-	case found && r.URL.Query().Has("list-type"):
+	case found && r.Method == http.MethodGet && (r.URL.Query().Has("list-type") || r.URL.Query().Has("uploads")):
 		fits = strings.HasPrefix(peekRoot(res), "List")
 	case found:
 		fits = res.Header.Get("ETag") != "" || !strings.HasPrefix(res.Header.Get("Content-Type"), "text/html")

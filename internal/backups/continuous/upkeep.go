@@ -237,7 +237,11 @@ func (p *Process) prune(ctx context.Context, log *archive.Log, has inventory, ho
 	if len(old) > 0 {
 		p.Log.Info("pruned", "packs", len(entries), "full_backups", len(fulls))
 	}
-	return p.Bucket.Sweep(ctx, cut, isOurs)
+	return p.Bucket.Sweep(ctx, cut, func(name string) bool { // some services do not say when an upload began
+		e, isEntry := archive.ParseEntry(name)
+		at, isFull := archive.ParseFull(name)
+		return isEntry && e.Time.Before(cut) || isFull && at.Before(cut)
+	})
 }
 
 // forget drops the details of stores that were deleted before the time. Their erasures stay, since a stuck store
