@@ -22,6 +22,7 @@ type CatalogueResponse struct {
 	Reply
 	Users     []CataloguedUser     `json:"users"`     // the users that have changed, as they are at present
 	Followers []CataloguedFollower `json:"followers"` // the followers of patterns that have changed, likewise
+	Schemas   []CataloguedSchema   `json:"schemas"`   // the schemas that have changed, likewise
 	Settings  CataloguedSettings   `json:"settings"`  // the settings of the cluster
 	Next      uint64               `json:"next"`      // the After of the next request
 	End       bool                 `json:"end"`       // true if there are no further changes at present
@@ -38,6 +39,12 @@ type CataloguedUser struct {
 type CataloguedFollower struct {
 	ID     string          `json:"id"`               // the follower's id
 	Record *FollowerRecord `json:"record,omitempty"` // nil if the follower was retired
+}
+
+// CataloguedSchema is the present version of a schema.
+type CataloguedSchema struct {
+	Name   string            `json:"name"`             // the schema's name
+	Record *SchemaPutRequest `json:"record,omitempty"` // nil if the schema was deleted
 }
 
 // FollowerRecord is what a backup has of the follower of a pattern.

@@ -37,6 +37,8 @@ type Error struct {
 	RetryAfterMS int64 `json:"retry_after_ms,omitempty"`
 	// Failed is every condition of an append or a transaction that did not hold, in the order of the request.
 	Failed []FailedCondition `json:"failed,omitempty"`
+	// Violation is the first event of an append that does not fit its store's schema.
+	Violation *SchemaViolation `json:"violation,omitempty"`
 }
 
 // FailedCondition is a condition that did not hold when the append was to be written.
@@ -119,6 +121,10 @@ var (
 		"the store has no subscription of that name; create it with es.<store>.write.subscription.create.<name>")
 	ErrSubscriptionExists = def(409, 20441, "subscription_exists", "there is a subscription of that name with "+
 		"another config; choose another name, or change it with subscription.update")
+	ErrSchemaViolation = def(400, 20470, "schema_violation",
+		"an event does not fit the store's schema; violation has the event, the path and the rule; nothing was written")
+	ErrSchemaConflict = def(409, 20471, "schema_conflict",
+		"a change of a schema can break writers or readers and needs force, or its stores have another schema")
 	ErrSubmissionNotFound = def(404, 20450, "submission_not_found",
 		"no node knows a submission or transaction of that id")
 	ErrInternal       = def(500, 20500, "internal", "the node failed to carry out the request; its log says why")

@@ -144,6 +144,12 @@ func (BackupJob) Retry() Retry { return RetrySafe }
 func (ConfigRestoreRequest) Retry() Retry { return RetrySafe }
 
 // Retry is safe unless a version is expected, which the first try changes.
+func (r SchemaPutRequest) Retry() Retry { return safeIf(r.ExpectedVersion == nil || r.Plan) }
+
+// Retry is never allowed: it could delete a schema that was created since.
+func (SchemaDeleteRequest) Retry() Retry { return RetryNever }
+
+// Retry is safe unless a version is expected, which the first try changes.
 func (r UserPutRequest) Retry() Retry { return safeIf(r.ExpectedVersion == nil) }
 
 // Retry is never allowed: it could delete a user that was created since.

@@ -13,10 +13,10 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// Catalogue gives a backup the users, followers and settings, and takes records back from a restore.
+// Catalogue gives a backup the users, followers, schemas and settings, and takes records back from a restore.
 type Catalogue struct{ s *Service }
 
-// Read returns a page of the users and followers that have changed. It ends before it exceeds the given bytes.
+// Read returns a page of the records that have changed. It ends before it exceeds the given bytes.
 func (x Catalogue) Read(ctx context.Context, r api.CatalogueRequest, bytes int) (*api.CatalogueResponse, *api.Error) {
 	s := x.s
 	page, err := s.store.Load().ReadAll(ctx,
@@ -32,7 +32,7 @@ func (x Catalogue) Read(ctx context.Context, r api.CatalogueRequest, bytes int) 
 	users, roster := s.Users(), s.Roster()
 	res := &api.CatalogueResponse{
 		Reply: api.Reply{Type: api.TypeCatalogue}, Next: max(r.After, page.Next), End: page.End,
-		Users: []api.CataloguedUser{}, Followers: []api.CataloguedFollower{},
+		Users: []api.CataloguedUser{}, Followers: []api.CataloguedFollower{}, Schemas: []api.CataloguedSchema{},
 		Settings: api.CataloguedSettings{
 			ClusterSettings: roster.Settings, Replicas: roster.Replicas,
 			Required: users.Required, NameUsers: users.NameUsers,
@@ -49,6 +49,11 @@ func (x Catalogue) Read(ctx context.Context, r api.CatalogueRequest, bytes int) 
 			more.Users = []api.CataloguedUser{{Name: name, Record: users.Named(name).catalogued()}}
 		} else if id, ok := strings.CutPrefix(e.Stream, followerStream); ok {
 			more.Followers = []api.CataloguedFollower{{ID: id, Record: x.follower(id)}}
+		} else if name, ok := strings.CutPrefix(e.Stream, schemaStream); ok {
+			more.Schemas = []api.CataloguedSchema{{Name: name}}
+			if v := s.Schemas.Table().Named(name); v != nil {
+				more.Schemas[0].Record = &api.SchemaPutRequest{Stores: v.Stores, Schema: v.Schema, Warn: v.Warn}
+			}
 		}
 		size, _ := api.Marshal(&more) // its parts were decoded from JSON
 		if bytes -= len(size); bytes < settingsBytes && i > 0 {
@@ -56,11 +61,12 @@ func (x Catalogue) Read(ctx context.Context, r api.CatalogueRequest, bytes int) 
 			break
 		}
 		res.Users, res.Followers = append(res.Users, more.Users...), append(res.Followers, more.Followers...)
+		res.Schemas = append(res.Schemas, more.Schemas...)
 	}
 	return res, nil
 }
 
-// settingsBytes bounds the size of an api.CatalogueResponse without users and followers.
+// settingsBytes bounds the size of an api.CatalogueResponse without its lists.
 const settingsBytes = 4 << 10
 
 func (u *User) catalogued() *api.UserPutRequest {

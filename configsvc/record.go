@@ -8,6 +8,7 @@ import (
 	"weak"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/schema"
 	"github.com/quorate/quorate/raftnode"
 )
 
@@ -61,6 +62,7 @@ type projection struct {
 	recent    recent
 	erasures  erasures
 	followers map[string]*followerRecord // by id; a record never changes
+	schemas   *schema.Table
 	// requests has the result of each submission and transaction. Like the names of dropped stores, results
 	// are never forgotten: a node that was away for a year may deliver a submission again.
 	requests map[string]Result
@@ -70,7 +72,7 @@ func newProjection(founders []string) *projection {
 	return &projection{
 		entries: make(map[string]*entry), places: make(map[string]*places), replicas: make(map[string]int),
 		requests: make(map[string]Result), roster: FoundersRoster(founders),
-		followers: make(map[string]*followerRecord),
+		followers: make(map[string]*followerRecord), schemas: schema.NewTable(),
 	}
 }
 
@@ -87,6 +89,9 @@ func (p *projection) apply(e api.Event) error {
 	}
 	if strings.HasPrefix(e.Stream, followerStream) {
 		return p.applyFollower(e)
+	}
+	if strings.HasPrefix(e.Stream, schemaStream) {
+		return p.applySchema(e)
 	}
 	if aboutUsers(e.Stream) {
 		p.position, p.members.position = e.Position, e.Position

@@ -12,6 +12,7 @@ import (
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/base/budget"
 	"github.com/quorate/quorate/internal/base/watch"
+	"github.com/quorate/quorate/internal/schema"
 	"github.com/quorate/quorate/stores"
 	"github.com/quorate/quorate/stores/replica"
 )
@@ -52,6 +53,8 @@ type Config struct {
 	// OnUsers is called with the cluster's users at the start and after each change. It must not call the
 	// service, and must not block for long.
 	OnUsers func(*Users)
+	// Schemas gets the schemas at the start and after each change. It may be nil.
+	Schemas *schema.Registry
 	// RequireUsers makes clients authenticate, until the config store has an explicit setting for that.
 	RequireUsers bool
 	// HasAdmin is set if there is a cluster admin regardless of the records.
@@ -71,6 +74,7 @@ type Service struct {
 	Notices       Notices
 	StreamNotices StreamNotices
 	Placer        *Placer
+	Schemas       *Schemas
 
 	cfg    Config
 	store  atomic.Pointer[stores.Store] // cfg.Store, or the replica that has replaced it in a repair
@@ -116,7 +120,7 @@ func Start(cfg Config) (*Service, error) {
 	}
 	s.store.Store(cfg.Store)
 	s.Eraser, s.Followers, s.Placer = &Eraser{s: s}, &Followers{s: s}, &Placer{s: s}
-	s.BackupJobs, s.Catalogue = &BackupJobs{s: s}, Catalogue{s}
+	s.BackupJobs, s.Catalogue, s.Schemas = &BackupJobs{s: s}, Catalogue{s}, &Schemas{s: s}
 	s.Notices, s.StreamNotices = Notices{s.Eraser}, StreamNotices{s.Eraser}
 	s.state.roster.Level = cfg.FormedAt
 	s.state.members.auth.Required = cfg.RequireUsers
@@ -256,6 +260,9 @@ func (s *Service) apply(events []api.Event) error {
 	}
 	if s.users.Load() != nil { // otherwise Start announces the users once the local state is read
 		s.announceUsers()
+	}
+	if s.cfg.Schemas != nil {
+		s.state.schemas.Publish(s.cfg.Schemas)
 	}
 	s.changed.Notify()
 	return nil

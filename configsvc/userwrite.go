@@ -176,12 +176,15 @@ func checkUserVersion(name string, old *User, expected *int64) *api.Error {
 	if old != nil {
 		actual = int64(old.Version)
 	}
+	return checkVersion("the record of user "+name, actual, expected)
+}
+
+func checkVersion(what string, actual int64, expected *int64) *api.Error {
 	if expected == nil || *expected == actual || *expected == api.ExpectAny ||
-		*expected == api.ExpectExists && old != nil {
+		*expected == api.ExpectExists && actual != api.ExpectNoStream {
 		return nil
 	}
-	e := api.ErrWrongVersion.With("the record of user %s is at version %d, not %d; -1 means that it does not exist",
-		name, actual, *expected)
+	e := api.ErrWrongVersion.With("%s is at version %d, not %d; -1 means that it does not exist", what, actual, *expected)
 	e.ActualVersion = &actual
 	return e
 }

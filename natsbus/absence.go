@@ -17,7 +17,7 @@ const (
 
 // absence notices that this node is back after a start, a pause or a partition. Its stores may have been deleted
 // meanwhile, and the writes that reach it may be meant for later stores of their names. So its leaders hold their
-// replies back until the node has tried to find out.
+// replies back until the node has tried to find out. Appends wait for that too, since they may have a new schema.
 type absence struct {
 	superseded *superseded
 

@@ -158,6 +158,10 @@ func init() {
 		{config, w, "follower_delete"}: configures((*configurator).followerDeleteWrite).with(audited),
 		{config, r, "followers"}:       {read: (*reads).listFollowers, work: asksAll},
 
+		{config, w, "schema_put"}:    configures((*configurator).schemaPutWrite).with(audited | overwrites),
+		{config, w, "schema_delete"}: configures((*configurator).schemaDeleteWrite).with(audited),
+		{config, r, "schemas"}:       {read: (*reads).readSchemas},
+
 		{config, r, "get"}:        configRead((*configsvc.Service).Get, nil),
 		{config, r, "list"}:       {read: (*reads).listStores, work: 2 * longList},
 		{config, r, "history"}:    {read: (*reads).readHistory},

@@ -7,6 +7,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/base/disk"
+	"github.com/quorate/quorate/internal/schema"
 	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/stores/delivery"
 	"github.com/quorate/quorate/stores/replica"
@@ -33,6 +34,7 @@ type Config struct {
 	OnClosing     func(s *Store, dropped bool)    // called before a store is closed, for any reason
 	OnFatal       func(error)                     // called after a failed write or fsync
 	CheckUpgraded func(feature string) *api.Error // see replica.Host
+	Schemas       *schema.Registry                // if it is nil, no store has a schema
 	Recoveries    func() int                      // see delivery.New
 	// FreeDescriptors returns how many file descriptors the node's connections leave to the replicas. It must not
 	// block. If it is nil, they take none.
@@ -108,6 +110,9 @@ func (c *Config) host() *replica.Host {
 	h := replica.NewHost(c.Node, c.Space, c.Reserve)
 	h.OnFatal, h.Logger, h.CheckUpgraded, h.Disk = c.OnFatal, c.Logger, c.CheckUpgraded, c.Disk
 	h.Now, h.Clock, h.Stamp = c.Now, c.Clock, c.Stamp
+	if c.Schemas != nil {
+		h.Schemas = c.Schemas
+	}
 	return h
 }
 

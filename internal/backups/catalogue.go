@@ -62,7 +62,7 @@ func (c *cataloguer) write(ctx context.Context, erasures func(store string) uint
 	if c.survey.Unread == nil {
 		config = c.survey.Config
 	} else {
-		c.Warn("users, settings and the followers of patterns are not backed up: %v", c.survey.Unread)
+		c.Warn("users, settings, schemas and the followers of patterns are not backed up: %v", c.survey.Unread)
 	}
 	behind := make(map[string]time.Time)
 	for key, l := range cat.Lives {

@@ -36,6 +36,7 @@ type commandLine struct {
 	Snapshot     snapshotCmd     `cmd:"" help:"Keep, get, list and drop snapshots of aggregates."`
 	Subscription subscriptionCmd `cmd:"" help:"Durable subscriptions: create, list, describe, fetch, acknowledge, replay, delete."`
 	Follower     followerCmd     `cmd:"" help:"List and retire the consumers, views and feeds of patterns."`
+	Schema       schemaCmd       `cmd:"" help:"Refuse malformed events, by one JSON Schema for many stores."`
 	View         viewCmd         `cmd:"" help:"Keep tables of PostgreSQL in step with a store, from a file of SQL."`
 	Console      consoleCmd      `cmd:"" help:"Print the address of the web console. For a user, the address is a one-time sign-in."`
 	Feed         feedCmd         `cmd:"" help:"Send the events of a store, or of a pattern, into JetStream, or to a URL as webhooks."`

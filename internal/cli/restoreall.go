@@ -114,7 +114,8 @@ func warnOfSource(s *restore.Source, warn func(format string, args ...any)) {
 		warn("warning: the backup has no catalogue, as those of 0.4.0 do not; it has no users or settings, and every " +
 			"store that has a folder comes back, even if it was deleted or erased; select them with --stores")
 	case s.Config.Time.IsZero():
-		warn("warning: the backup has no users, settings or followers of patterns, since it could not read them")
+		warn("warning: the backup has no users, settings, schemas or followers of patterns, " +
+			"since it could not read them")
 	case len(s.Outdated) > 0:
 		warn("warning: users come back as they were at that time, and these were changed or removed later: %s",
 			someOf(s.Outdated))
@@ -144,8 +145,8 @@ func (c *restoreCmd) printResult(w io.Writer, r *restore.Result) {
 		fmt.Fprintf(w, "%s restored by an earlier run, and not touched.\n", english.Were(r.Before, "store"))
 	}
 	if !r.UsersOf.IsZero() {
-		fmt.Fprintf(w, "%s %s, %s of patterns and the settings, as of %s.\n",
-			verb, english.Count(r.Users, "user"), english.Count(r.Followers, "follower"), stamp(r.UsersOf))
+		fmt.Fprintf(w, "%s %s, %s, %s of patterns and the settings, as of %s.\n", verb, english.Count(r.Users, "user"),
+			english.Count(r.Schemas, "schema"), english.Count(r.Followers, "follower"), stamp(r.UsersOf))
 	}
 	leftOut := map[string][]string{}
 	for _, l := range r.LeftOut {
@@ -196,6 +197,8 @@ func printTrouble(w io.Writer, r *restore.Result) {
 		what := "store " + f.Store
 		if f.User != "" {
 			what = "user " + f.User
+		} else if f.Schema != "" {
+			what = "schema " + f.Schema
 		}
 		fmt.Fprintf(w, "NOT RESTORED: %s: %s\n", what, f.Reason)
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/base/timing"
+	"github.com/quorate/quorate/internal/schema"
 	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/stores/fsm"
 )
@@ -152,7 +153,7 @@ func (s *writer) Begin(a *Append, done func(reply any, err *api.Error)) *api.Err
 	if err := s.writable(); err != nil {
 		return err
 	}
-	p, err := s.prepare(leadership, a, done)
+	p, err := s.prepare(leadership, a, new(schema.Checker), done)
 	if p != nil {
 		s.batcher.add(p)
 	}
@@ -174,8 +175,9 @@ func (s *writer) BeginAll(appends []*Append, done func(i int, reply any, err *ap
 		return err
 	}
 	ready := make([]*pending, 0, len(appends))
+	var work schema.Checker
 	for i, a := range appends {
-		p, err := s.prepare(leadership, a, func(reply any, err *api.Error) { done(i, reply, err) })
+		p, err := s.prepare(leadership, a, &work, func(reply any, err *api.Error) { done(i, reply, err) })
 		if err != nil {
 			done(i, nil, err)
 		}
@@ -189,7 +191,9 @@ func (s *writer) BeginAll(appends []*Append, done func(i int, reply any, err *ap
 
 // prepare returns the pending append for the batcher. If the append is refused, it returns nil, and either
 // returns the reason or passes it to done.
-func (s *writer) prepare(leadership raftnode.Leadership, a *Append, done Done) (*pending, *api.Error) {
+func (s *writer) prepare(
+	leadership raftnode.Leadership, a *Append, work *schema.Checker, done Done,
+) (*pending, *api.Error) {
 	if err := a.checkTimes(s.host.Stamp); err != nil {
 		return nil, err
 	}
@@ -206,7 +210,7 @@ func (s *writer) prepare(leadership raftnode.Leadership, a *Append, done Done) (
 		bytes += int64(a.Events[i].Size())
 	}
 	s.host.Space.begin(bytes)
-	release, err := s.admit(a, bytes)
+	release, err := s.admit(a, bytes, work)
 	if err != nil {
 		s.host.Space.ongoing.Add(-bytes)
 		return nil, s.Refuse(leadership, err, done)

@@ -34,6 +34,7 @@ type batcher struct {
 	running         int    // goroutines that have an entry to answer
 	proposed        uint64 // entries so far
 	answered        uint64 // entries answered so far, in order
+	added, decided  uint64 // writes that were queued, and how many of the first ones have their result
 	term            uint64 // the term in which the waiting and in-flight appends arrived
 	refusing        bool   // an entry was refused; appends that arrive before it is answered are refused too
 	pendingRefusals int    // calls of refuseAll that have not finished yet
@@ -94,6 +95,7 @@ func (b *batcher) add(ps ...*pending) {
 		b.waiting = append(b.waiting, p)
 		b.size += len(p.body.Data)
 	}
+	b.added += uint64(len(ps))
 	b.startLocked(now)
 }
 
@@ -219,6 +221,7 @@ func (b *batcher) run(e entry) {
 		for b.answered != e.number { // answer the entries in order
 			b.turn.Wait()
 		}
+		b.decided += uint64(len(e.batch))
 		b.mu.Unlock()
 		b.answer(&took, result, err)
 		b.mu.Lock()
@@ -279,4 +282,11 @@ func (b *batcher) busy() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.inflight > 0
+}
+
+// progress returns how many writes were queued, and how many of the first ones have their result.
+func (b *batcher) progress() (added, decided uint64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.added, b.decided
 }

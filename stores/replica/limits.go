@@ -10,6 +10,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/schema"
 )
 
 // limiter checks appends against the limits in the store's record. Only the leader uses it, before it proposes.
@@ -58,16 +59,16 @@ func after(release func(), done Done) Done {
 	}
 }
 
-// admit refuses an append that exceeds the store's limits, or for which the disks have no room. The caller
-// has already counted its bytes as in flight. If admit returns a non-nil release, the caller must call it
-// once the append has its result.
-func (s *writer) admit(a *Append, bytes int64) (release func(), refused *api.Error) {
+// admit refuses an append that exceeds the store's limits, does not fit its schema, or for which the disks have no
+// room. The caller has already counted its bytes as in flight. If admit returns a non-nil release, the caller must call
+// it once the append has its result.
+func (s *writer) admit(a *Append, bytes int64, work *schema.Checker) (release func(), refused *api.Error) {
 	l := s.Limits()
-	if refused = s.tooShort(bytes); refused == nil && l == (api.Limits{}) {
-		return nil, nil
+	if refused = s.tooShort(bytes); refused == nil && l != (api.Limits{}) {
+		refused = s.tooLarge(a, &l)
 	}
 	if refused == nil {
-		refused = s.tooLarge(a, &l)
+		refused = s.misfit(a, work)
 	}
 	if refused == nil && l.MaxBytes > 0 {
 		refused = s.tooFull(&l)

@@ -100,7 +100,7 @@ func TestLimitsAndRetries(t *testing.T) {
 	}
 	s.SetLimits(api.Limits{MaxEventBytes: 100})
 	other := &Append{Stream: "a", Events: []api.NewEvent{{ID: "id-1", Type: "T", DataBase64: make([]byte, 1000)}}}
-	if _, err := s.admit(other, 1000); !errors.Is(err, api.ErrEventIDConflict) {
+	if _, err := s.admit(other, 1000, nil); !errors.Is(err, api.ErrEventIDConflict) {
 		t.Errorf("a known id takes other data past the limit into the log: %v", err)
 	}
 }

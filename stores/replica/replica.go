@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/schema"
 	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/stores/fsm"
 )
@@ -24,6 +25,7 @@ type Host struct {
 	Times   Times
 	OnFatal func(error) // receives a failed write or fsync
 	Logger  *slog.Logger
+	Schemas *schema.Registry
 
 	// CheckUpgraded refuses a new feature while the cluster's upgrade is unfinished. If it is nil, none is refused.
 	CheckUpgraded func(feature string) *api.Error
@@ -44,7 +46,7 @@ func NewHost(node *raftnode.Node, measure func() (free, total uint64), reserve i
 	shared := fsm.NewShared(fsm.Bounds{Flushes: flushSlots, Unflushed: unflushed})
 	return &Host{
 		Node: node, Shared: shared, Space: NewSpace(measure, reserve, shared.Unflushed),
-		Now: time.Now, Stamp: time.Now, Logger: slog.New(slog.DiscardHandler),
+		Now: time.Now, Stamp: time.Now, Logger: slog.New(slog.DiscardHandler), Schemas: new(schema.Registry),
 	}
 }
 
@@ -144,6 +146,7 @@ type writer struct {
 	*core
 	batcher *batcher
 	limiter limiter
+	schema  schemaCheck
 }
 
 // New returns a replica that is not open yet. The functions of cfg are called only once Open is called, so

@@ -21,6 +21,7 @@ type Config struct {
 	Settings  api.CataloguedSettings
 	Users     map[string]*api.UserPutRequest
 	Followers map[string]*api.FollowerRecord // by id
+	Schemas   map[string]*api.SchemaPutRequest
 }
 
 // ConfigChange is what has changed in a Config.
@@ -30,6 +31,7 @@ type ConfigChange struct {
 	Settings  api.CataloguedSettings   `json:"settings"`
 	Users     []api.CataloguedUser     `json:"users,omitempty"`
 	Followers []api.CataloguedFollower `json:"followers,omitempty"`
+	Schemas   []api.CataloguedSchema   `json:"schemas,omitempty"`
 }
 
 // Apply makes the change, and reports whether anything differs afterwards.
@@ -37,6 +39,7 @@ func (c *Config) Apply(change *ConfigChange) (differs bool) {
 	old := *c
 	if change.Whole || c.Users == nil {
 		c.Users, c.Followers = make(map[string]*api.UserPutRequest), make(map[string]*api.FollowerRecord)
+		c.Schemas = make(map[string]*api.SchemaPutRequest)
 	}
 	c.Time, c.Settings = change.Time, change.Settings
 	for _, u := range change.Users {
@@ -45,8 +48,12 @@ func (c *Config) Apply(change *ConfigChange) (differs bool) {
 	for _, f := range change.Followers {
 		differs = set(c.Followers, f.ID, f.Record) || differs
 	}
+	for _, s := range change.Schemas {
+		differs = set(c.Schemas, s.Name, s.Record) || differs
+	}
 	if change.Whole {
-		differs = !reflect.DeepEqual(old.Users, c.Users) || !reflect.DeepEqual(old.Followers, c.Followers)
+		differs = !reflect.DeepEqual(old.Users, c.Users) || !reflect.DeepEqual(old.Followers, c.Followers) ||
+			!reflect.DeepEqual(old.Schemas, c.Schemas)
 	}
 	return differs || !reflect.DeepEqual(old.Settings, c.Settings)
 }
@@ -71,6 +78,9 @@ func (c *Config) Whole() *ConfigChange {
 	}
 	for _, id := range slices.Sorted(maps.Keys(c.Followers)) {
 		change.Followers = append(change.Followers, api.CataloguedFollower{ID: id, Record: c.Followers[id]})
+	}
+	for _, name := range slices.Sorted(maps.Keys(c.Schemas)) {
+		change.Schemas = append(change.Schemas, api.CataloguedSchema{Name: name, Record: c.Schemas[name]})
 	}
 	return change
 }

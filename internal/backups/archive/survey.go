@@ -14,7 +14,7 @@ import (
 	"github.com/quorate/quorate/client"
 )
 
-// Survey follows a cluster's configuration: which stores it has had, its users, followers and settings.
+// Survey follows a cluster's configuration: which stores it has had, its users, followers, schemas and settings.
 type Survey struct {
 	Client  *client.Client
 	Timeout time.Duration // of each request
@@ -171,6 +171,7 @@ func (s *Survey) readConfig(ctx context.Context, now time.Time) (*ConfigChange, 
 		}
 		change.Users = append(change.Users, page.Users...)
 		change.Followers = append(change.Followers, page.Followers...)
+		change.Schemas = append(change.Schemas, page.Schemas...)
 		change.Settings, read, end = page.Settings, page.Next, page.End
 	}
 	if s.Unread, s.usersRead = nil, read; !s.Config.Apply(change) {

@@ -220,7 +220,7 @@ func (p *Process) look(ctx context.Context) error {
 		return err
 	}
 	if now := p.survey.Unread; now != nil && unread == nil {
-		p.Log.Warn("users, settings and the followers of patterns are not backed up", "reason", now)
+		p.Log.Warn("users, settings, schemas and the followers of patterns are not backed up", "reason", now)
 	}
 	for _, l := range changed {
 		if p.log.touch(l, nil); l.Base == nil && p.stores[l.Key] != nil { // it may be another store of that key

@@ -71,6 +71,7 @@ func (w *logWriter) addConfig(c *archive.ConfigChange) {
 	if c != nil && !c.Whole && w.config != nil {
 		c.Whole = w.config.Whole
 		c.Users, c.Followers = append(w.config.Users, c.Users...), append(w.config.Followers, c.Followers...)
+		c.Schemas = append(w.config.Schemas, c.Schemas...)
 	}
 	if c != nil {
 		w.config = c

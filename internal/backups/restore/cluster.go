@@ -49,6 +49,7 @@ type Result struct {
 
 	Users     int       `json:"users"`
 	Followers int       `json:"followers"`
+	Schemas   int       `json:"schemas"`
 	UsersOf   time.Time `json:"users_of,omitzero"` // zero if the backup has no users or settings
 
 	// RecoveryPoint is a time by which every acknowledged write is restored, except in the stores of Behind and Failed.
@@ -60,10 +61,11 @@ type Result struct {
 	Damage        []Damage             `json:"damage,omitempty"`
 }
 
-// Failure is a store or a user that is not restored.
+// Failure is a store, a user or a schema that is not restored.
 type Failure struct {
 	Store  string `json:"store,omitempty"`
 	User   string `json:"user,omitempty"`
+	Schema string `json:"schema,omitempty"`
 	Reason string `json:"reason"`
 }
 
@@ -73,7 +75,8 @@ func (c *Cluster) Run(ctx context.Context) (*Result, error) {
 	s, r := c.Source, &c.result
 	*r = Result{
 		Stores: len(s.Stores), LeftOut: slices.Clone(s.LeftOut), Damage: slices.Clone(s.Damage), UsersOf: s.Config.Time,
-		Users: len(s.Config.Users), Followers: len(s.Config.Followers), Behind: make(map[string]time.Time),
+		Users: len(s.Config.Users), Followers: len(s.Config.Followers), Schemas: len(s.Config.Schemas),
+		Behind: make(map[string]time.Time),
 	}
 	if s.Catalogue != nil {
 		r.Cluster, r.RecoveryPoint = s.Catalogue.Cluster, s.Catalogue.Point
@@ -84,7 +87,8 @@ func (c *Cluster) Run(ctx context.Context) (*Result, error) {
 	steps := []func(context.Context) error{c.restoreStores}
 	if c.Client != nil {
 		steps = []func(context.Context) error{
-			c.inspect, c.restoreSettings, c.restoreEnded, c.restoreStores, c.restoreFollowers, c.restoreUsers,
+			c.inspect, c.restoreSettings, c.restoreSchemas, c.restoreEnded, c.restoreStores,
+			c.restoreFollowers, c.restoreUsers,
 		}
 	}
 	for _, step := range steps {
@@ -99,7 +103,9 @@ func (c *Cluster) Run(ctx context.Context) (*Result, error) {
 func (r *Result) sort() {
 	slices.Sort(r.Inexact)
 	slices.SortFunc(r.LeftOut, func(a, b LeftOut) int { return cmp.Compare(a.Store, b.Store) })
-	slices.SortFunc(r.Failed, func(a, b Failure) int { return cmp.Compare(a.User+" "+a.Store, b.User+" "+b.Store) })
+	slices.SortFunc(r.Failed, func(a, b Failure) int {
+		return cmp.Or(cmp.Compare(a.Schema, b.Schema), cmp.Compare(a.User, b.User), cmp.Compare(a.Store, b.Store))
+	})
 	slices.SortFunc(r.Damage, func(a, b Damage) int { return cmp.Compare(a.Object, b.Object) })
 	for _, d := range r.Damage {
 		slices.Sort(d.Stores)
@@ -110,7 +116,7 @@ func (r *Result) sort() {
 func (r *Result) Err() error {
 	switch {
 	case len(r.Failed) > 0:
-		return fmt.Errorf("%d of the stores and users cannot be restored", len(r.Failed))
+		return fmt.Errorf("%d of the stores, users and schemas cannot be restored", len(r.Failed))
 	case len(r.Damage) > 0:
 		return fmt.Errorf("the backup has %s", english.Count(len(r.Damage), "damaged or missing object"))
 	}

@@ -27,6 +27,7 @@ type target struct {
 	// These have nil for what was removed.
 	users     map[string]*api.UserPutRequest
 	followers map[string]*api.FollowerRecord
+	schemas   map[string]*api.SchemaPutRequest
 }
 
 // admit returns a *LeftOut if the backup's store was restored here and has since been erased, or deleted unless it is
@@ -132,6 +133,7 @@ func (c *Cluster) inspect(ctx context.Context) error {
 		}
 	}
 	t.users, t.followers = make(map[string]*api.UserPutRequest), make(map[string]*api.FollowerRecord)
+	t.schemas = make(map[string]*api.SchemaPutRequest)
 	for page := new(api.CatalogueResponse); !page.End; {
 		if page, err = within(ctx, c.Timeout, c.Client.Catalogue, api.CatalogueRequest{After: page.Next}); err != nil {
 			return err
@@ -141,6 +143,9 @@ func (c *Cluster) inspect(ctx context.Context) error {
 		}
 		for _, f := range page.Followers {
 			t.followers[f.ID] = f.Record
+		}
+		for _, s := range page.Schemas {
+			t.schemas[s.Name] = s.Record
 		}
 		t.settings = page.Settings
 	}
@@ -173,6 +178,30 @@ func (c *Cluster) restoreSettings(ctx context.Context) error {
 			c.Warn("a setting does not fit this cluster, and keeps its default: %s", refusal.Description)
 		} else if err != nil {
 			return err
+		}
+	}
+	return nil
+}
+
+// restoreSchemas comes before the stores, so that none accepts an append unchecked.
+func (c *Cluster) restoreSchemas(ctx context.Context) error {
+	for _, name := range slices.Sorted(maps.Keys(c.Source.Config.Schemas)) {
+		r := *c.Source.Config.Schemas[name]
+		if has, known := c.target.schemas[name]; known {
+			if !reflect.DeepEqual(has, &r) {
+				c.Warn("schema %s stays as this cluster has it, which differs from the backup", name)
+			}
+			continue
+		}
+		r.Force = true // the schema of one store need not be compatible with that of its pattern
+		_, err := within(ctx, c.Timeout, func(ctx context.Context, r api.SchemaPutRequest) (*api.SchemaResponse, error) {
+			return c.Client.PutSchema(ctx, name, r)
+		}, r)
+		if refusal, _ := errors.AsType[*api.Error](err); refusal != nil && !refusal.Retryable() {
+			c.result.Failed = append(c.result.Failed, Failure{Schema: name, Reason: refusal.Description})
+			c.result.Schemas--
+		} else if err != nil {
+			return fmt.Errorf("schema %s: %w", name, err)
 		}
 	}
 	return nil

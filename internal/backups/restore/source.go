@@ -21,7 +21,7 @@ type Request struct {
 	archive.Reader
 	Stores []string      // names and patterns
 	Point  *rewind.Point // nil for the newest state
-	Config bool          // also read users, followers and settings
+	Config bool          // also read users, followers, schemas and settings
 	// Progress is called while the packs of a continuous backup are read. It may be nil.
 	Progress func(done, of int)
 }

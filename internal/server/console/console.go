@@ -84,7 +84,7 @@ func New(cfg Config) http.Handler {
 	for name, p := range map[string]page{
 		"events": eventsPage, "event": eventPage, "download": download, "streams": streamsPage, "stream": streamPage,
 		"subscriptions": subscriptionsPage, "subscription": subscriptionPage, "activity": activityPage,
-		"nodes": nodesPage, "action": actionPage,
+		"nodes": nodesPage, "action": actionPage, "types": typesPage,
 	} {
 		mux.Handle("GET "+Path+name, c.serve(name, p))
 	}

@@ -29,7 +29,8 @@ type Source interface {
 	// role for the cluster: Monitor, ClusterAdmin, or none.
 	Guarded() bool
 	Presents(user, token string) (name string, role api.Role)
-	Forbidden() map[string]uint64 // the number of refused requests, by user
+	Forbidden() map[string]uint64  // the number of refused requests, by user
+	Violations() map[string]uint64 // the number of appends that did not fit, by schema
 	Vitals() Vitals
 	// Leaders returns the leadership table, or its changes since r.After. It waits up to r.WaitMS for a
 	// change.

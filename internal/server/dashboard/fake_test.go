@@ -158,4 +158,6 @@ func countAll(t *testing.T, text string, want map[string]int) {
 	}
 }
 
+func (f *fake) Violations() map[string]uint64 { return map[string]uint64{"shop": 3} }
+
 func (f *fake) Backups() []api.BackupStatus { return nil }

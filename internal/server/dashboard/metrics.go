@@ -31,6 +31,8 @@ var (
 		"When the first of this node's certificates ends; +Inf when it has none.")
 	descClock = describe("clock_ahead_seconds",
 		"How far the clock of the member is ahead of this node's.", "member")
+	descViolations = describe("schema_violations_total",
+		"Appends that did not fit the schema while this node led their store, refused or only counted.", "schema")
 	descLog       = describe("log_total", "Counters of the shared Raft log since start.", "what")
 	descTransport = describe("transport_total", "Counters of the Raft transport between nodes since start: "+
 		"frames and the writes that carry them, messages dropped for want of room, connections broken, and "+
@@ -97,6 +99,9 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	c.collectStores(out, awake, &vitals, stranded, count)
 	collectFacts(out, &at)
 	collectBackups(out, c.source.Backups(), at.Now)
+	for name, n := range c.source.Violations() {
+		out.counter(descViolations, float64(n), name)
+	}
 	up := 0.0
 	for _, m := range at.Nodes {
 		out.gauge(descUp, flag(m.Up), m.Name)

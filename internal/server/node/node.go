@@ -16,6 +16,7 @@ import (
 	"github.com/quorate/quorate/configsvc"
 	"github.com/quorate/quorate/internal/base/nodetls"
 	"github.com/quorate/quorate/internal/base/watch"
+	"github.com/quorate/quorate/internal/schema"
 	"github.com/quorate/quorate/internal/server/cluster"
 	"github.com/quorate/quorate/internal/server/dashboard"
 	"github.com/quorate/quorate/internal/server/httpapi"
@@ -36,6 +37,7 @@ type Node struct {
 	bus       *natsbus.Bus
 	stores    *stores.Manager
 	config    atomic.Pointer[configsvc.Service]
+	schemas   schema.Registry
 	overview  *overview.Service
 	http      *http.Server
 	dashboard *dashboard.Dashboard
@@ -227,7 +229,7 @@ func (n *Node) openStores(ctx context.Context) error {
 		FreeDescriptors: n.freeDescriptors,
 		Push:            n.bus.Publisher, OnClosing: n.bus.OnClosing, CheckUpgraded: n.directory.CheckUpgraded,
 		Peers: n.directory.Members, OnArrived: func(s *stores.Store) { n.bus.OnArrived(s); n.leads(s, s.Leadership()) },
-		OnFatal: cfg.OnFatal, Logger: cfg.Logger, Recoveries: n.directory.RecoveriesInIDs,
+		OnFatal: cfg.OnFatal, Logger: cfg.Logger, Recoveries: n.directory.RecoveriesInIDs, Schemas: &n.schemas,
 		SleepAfter: cfg.SleepAfter, VerifyEvery: cfg.VerifyEvery, KeepMoved: cfg.KeepMoved, Whole: n.overview.Whole,
 		Verify: n.bus.Verify, Withdraw: n.bus.Withdraw, Will: n.will,
 		Reserve: cfg.DiskReserve, Space: cfg.Space, Disk: n.diskOf, OutOfRoom: n.directory.OutOfRoom, Now: cfg.Now,
@@ -274,7 +276,7 @@ func (n *Node) openConfig(ctx context.Context) error {
 		NearlyFull: overview.Thresholds[api.AlertDisk],
 		Store:      config, Manager: n.stores, Founders: founders, FormedAt: n.directory.FormedAt(),
 		OnRoster: n.rosterChanged, Holds: n.directory.Holds, Zone: n.directory.Zone, Lost: n.directory.IsLost,
-		OnFatal: cfg.OnFatal, Logger: cfg.Logger,
+		OnFatal: cfg.OnFatal, Logger: cfg.Logger, Schemas: &n.schemas,
 	})
 	n.config.Store(service)
 	if err == nil {

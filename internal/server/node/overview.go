@@ -301,6 +301,17 @@ func (n *Node) Backups() []api.BackupStatus {
 	return n.config.Load().Backups()
 }
 
+// Violations returns how many appends have not fitted each schema at this node.
+func (n *Node) Violations() map[string]uint64 {
+	counts := map[string]uint64{}
+	if table := n.schemas.Load(); table != nil {
+		for _, v := range table.All() {
+			counts[v.Name] = v.Violations()
+		}
+	}
+	return counts
+}
+
 // Followers returns the followers of patterns, from this node's copy of the configuration.
 func (n *Node) Followers() (list []api.Follower) {
 	if config := n.config.Load(); config != nil {

@@ -47,6 +47,7 @@ var arrows = map[string]struct {
 		[]string{"raftnode/wal", "raftnode/transport", "internal/base/nodetls", "internal/base/timing"},
 		"the engine knows no events, no NATS",
 	},
+	"internal/schema": {[]string{"api", "internal/base/shell"}, "judges files and events, in nodes and in commands"},
 	"stores/fsm/runs": {nil, "sorted entries in bbolt; knows no command"},
 	"stores/fsm": {[]string{"stores/fsm/runs", "api", "internal/base/boltfile"},
 		"pure: no network, no clock, no Raft engine"},
@@ -58,16 +59,16 @@ var arrows = map[string]struct {
 	"stores/usage": {[]string{"api", "stores/heads"},
 		"selects a page from rows; learns of the cluster through functions"},
 	"stores/replica": {
-		[]string{"stores/scrub", "stores/fsm", "raftnode", "raftnode/wal", "api", "internal/base/timing"},
+		[]string{"stores/scrub", "stores/fsm", "raftnode", "raftnode/wal", "api", "internal/base/timing", "internal/schema"},
 		"joins group and state machine, and knows no other store; wal for the group's id",
 	},
 	"stores/delivery": {[]string{"stores/replica", "stores/fsm", "raftnode", "api", "internal/base/timing"},
 		"works on one open replica; raftnode for the type of a leadership"},
 	"stores": {[]string{
 		"stores/delivery", "stores/heads", "stores/replica", "stores/scrub", "stores/fsm", "raftnode",
-		"raftnode/wal", "api", "internal/base/timing",
+		"raftnode/wal", "api", "internal/base/timing", "internal/schema",
 	}, "opens and closes replicas; wal for the group's id, and for the log of a stopped node"},
-	"configsvc": {[]string{"stores", "stores/heads", "stores/replica", "api", "raftnode"},
+	"configsvc": {[]string{"stores", "stores/heads", "stores/replica", "api", "raftnode", "internal/schema"},
 		"a client of an ordinary store; raftnode for server ids and roles"},
 	"internal/server/cluster": {[]string{"configsvc", "raftnode", "api"},
 		"reaches peers through interfaces that natsbus provides"},
@@ -104,7 +105,7 @@ var arrows = map[string]struct {
 		"api", "internal/base/hosts", "internal/server/httpapi", "internal/server/cluster", "configsvc",
 		"internal/server/console", "internal/server/dashboard", "internal/base/nodetls", "internal/base/timing",
 		"natsbus", "natsbus/server", "internal/server/overview", "raftnode",
-		"stores", "stores/delivery", "stores/replica",
+		"stores", "stores/delivery", "stores/replica", "internal/schema",
 	}, "the start order: it alone knows all parts"},
 	"internal/server/recovery": {
 		[]string{"api", "internal/server/cluster", "configsvc", "raftnode", "raftnode/wal", "stores"},
@@ -114,7 +115,7 @@ var arrows = map[string]struct {
 		"internal/sink/feed", "internal/cli/erasure", "internal/base/shell",
 		"internal/cli/eventline", "internal/backups", "internal/backups/rewind", "internal/sink/sqlview",
 		"internal/backups/archive", "internal/backups/bucket", "internal/backups/continuous",
-		"internal/backups/restore",
+		"internal/backups/restore", "internal/schema",
 		"internal/sink", "api", "client", "internal/server/console", "internal/server/node", "internal/base/nodetls",
 		"internal/base/signing", "internal/server/recovery", "internal/base/hosts",
 	}, "a node, or a client of one; and the disk of a stopped one"},
@@ -179,17 +180,18 @@ var outside = map[string][]string{
 	"github.com/hashicorp/raft":         {"raftnode", "raftnode/wal", "raftnode/transport", "stores/fsm"},
 	"github.com/prometheus/client_golang": {"internal/server/dashboard", "internal/sink",
 		"internal/backups/continuous"},
-	"github.com/minio/minio-go/v7":      {"internal/backups/bucket", "internal/test/testbucket"},
-	"filippo.io/age":                    {"internal/backups/archive"},
-	"github.com/johannesboyne/gofakes3": {"internal/test/testbucket"},
-	"github.com/jackc/pgx/v5":           {"internal/sink/sqlview"},
-	"github.com/alecthomas/kong":        {"internal/cli"},
-	"github.com/nats-io/nkeys":          {"internal/cli", "natsbus", "natsbus/server", "quoratetest", e2eModule},
-	"github.com/nats-io/jwt/v2":         {"internal/cli", "natsbus/server", e2eModule},
-	"github.com/go-jose/go-jose/v4":     {"internal/base/signing"},
-	"github.com/golang-jwt/jwt/v5":      nil, // tests only
-	"github.com/getkin/kin-openapi":     nil, // tests only
-	"github.com/cloudevents/sdk-go":     nil, // tests only
+	"github.com/minio/minio-go/v7":             {"internal/backups/bucket", "internal/test/testbucket"},
+	"github.com/santhosh-tekuri/jsonschema/v6": {"internal/schema"},
+	"filippo.io/age":                           {"internal/backups/archive"},
+	"github.com/johannesboyne/gofakes3":        {"internal/test/testbucket"},
+	"github.com/jackc/pgx/v5":                  {"internal/sink/sqlview"},
+	"github.com/alecthomas/kong":               {"internal/cli"},
+	"github.com/nats-io/nkeys":                 {"internal/cli", "natsbus", "natsbus/server", "quoratetest", e2eModule},
+	"github.com/nats-io/jwt/v2":                {"internal/cli", "natsbus/server", e2eModule},
+	"github.com/go-jose/go-jose/v4":            {"internal/base/signing"},
+	"github.com/golang-jwt/jwt/v5":             nil, // tests only
+	"github.com/getkin/kin-openapi":            nil, // tests only
+	"github.com/cloudevents/sdk-go":            nil, // tests only
 }
 
 // TestArrows enforces the layering: each package may import only what the tables above allow.

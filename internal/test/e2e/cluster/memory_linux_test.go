@@ -141,6 +141,9 @@ var costliest = map[string]costly{
 	"cluster.read.alerts":                 {},
 	"config.write.follower.<name>":        {name: "f", payload: `{"stores":"big*"}`},
 	"config.write.follower_delete.<name>": {name: "none", refused: api.ErrConfigNotFound},
+	"config.write.schema_put.<name>":      {name: "s", payload: `{"stores":["other"],"schema":` + wordySchema + `}`},
+	"config.write.schema_delete.<name>":   {name: "none", refused: api.ErrConfigNotFound},
+	"config.read.schemas":                 {payload: `{"name":"s"}`},
 	"config.read.followers":               {},
 	"cluster.write.fetch.<name>":          {name: "s%", payload: `{"stores":"big","limit":1000}`},
 	"cluster.write.ack.<name>":            {name: "s%", payload: manyReceipts},
@@ -458,3 +461,5 @@ func TestClientsThatDoNotRead(t *testing.T) {
 		return nil
 	})
 }
+
+var wordySchema = `{"properties":{"E":{"description":"` + strings.Repeat("x", 500_000) + `"}}}`

@@ -1,0 +1,77 @@
+package schema
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/quorate/quorate/api"
+)
+
+// Change judges the step from t to a table in which the schema of this name is new, changed or gone. It returns what
+// that can break, and refuses it unless it is forced.
+func (t *Table) Change(next *Table, name string, force bool) (breaks []string, _ *api.Error) {
+	old, now := t.Named(name), next.Named(name)
+	if err := next.checkClaims(now); err != nil {
+		return nil, err
+	}
+	type succession struct{ from, to *Version }
+	var compared []succession
+	compare := func(from, to *Version, prefix string) {
+		// While a schema only warns, it has promised nothing.
+		if from == nil || to == nil || from == to || from.Warn && to.Warn ||
+			slices.Contains(compared, succession{from, to}) {
+			return
+		}
+		compared = append(compared, succession{from, to})
+		was, err := t.File(from)
+		is, failed := next.File(to)
+		if err != nil || failed != nil {
+			breaks = append(breaks, prefix+"the two versions cannot be compared")
+			return
+		}
+		for _, b := range Compare(was, is) {
+			breaks = append(breaks, prefix+b)
+		}
+	}
+	compare(old, now, "")
+	for _, store := range slices.Concat(old.stores(), now.stores()) {
+		switch {
+		case now != nil && !api.IncludesPatterns(now.Stores, []string{store}) &&
+			(api.IsPattern(store) || next.Of(store) == nil):
+			breaks = append(breaks, store+" would no longer be checked")
+		case !api.IsPattern(store):
+			if from, to := t.Of(store), next.Of(store); from != nil && to != nil {
+				compare(from, to, fmt.Sprintf("in %s, which moves from schema %s to %s, ", store, from.Name, to.Name))
+			}
+		}
+	}
+	if breaks = firstOf(breaks); len(breaks) == 0 || force {
+		return breaks, nil
+	}
+	return nil, api.ErrSchemaConflict.With("this can break writers or readers: %s; nothing was written; "+
+		"add an optional field or a new event type instead, or force it (--force)", strings.Join(breaks, "; "))
+}
+
+func (v *Version) stores() []string {
+	if v == nil {
+		return nil
+	}
+	return v.Stores
+}
+
+// checkClaims refuses a version that would give a store two schemas.
+func (t *Table) checkClaims(v *Version) *api.Error {
+	for _, other := range t.All() {
+		for _, theirs := range other.Stores {
+			for _, own := range v.stores() {
+				if other != v && api.IsPattern(own) == api.IsPattern(theirs) && api.PatternsOverlap(own, theirs) {
+					return api.ErrSchemaConflict.With("%s overlaps %s of schema %s, and a store has one schema; "+
+						"nothing was written; only a store's exact name may overlap a pattern, and then it wins",
+						own, theirs, other.Name)
+				}
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,223 @@
+package schema
+
+import (
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/quorate/quorate/api"
+)
+
+func mustCompile(t testing.TB, file string) *File {
+	t.Helper()
+	f, err := Compile([]byte(file))
+	if err != nil {
+		t.Fatalf("%.300s: %v", file, err)
+	}
+	return f
+}
+
+// fileOf returns a file with one event type, E.
+func fileOf(schema string) string { return `{"properties":{"E":` + schema + `}}` }
+
+// withDefs returns a file whose type E is the definition a.
+func withDefs(defs string) string {
+	return `{"properties":{"E":{"$ref":"#/$defs/a"}},"$defs":{` + defs + `}}`
+}
+
+// verdict returns "rule: message", or "".
+func verdict(f *File, typ, data string) string {
+	if v := new(Checker).Check(f, typ, []byte(data), false); v != nil {
+		return v.Rule + ": " + v.Message
+	}
+	return ""
+}
+
+func repeated(item string, n int) string { return strings.TrimSuffix(strings.Repeat(item+",", n), ",") }
+
+func numbered(format string, n int) string {
+	items := make([]string, n)
+	for i := range items {
+		items[i] = fmt.Sprintf(format, i)
+	}
+	return strings.Join(items, ",")
+}
+
+func TestViolations(t *testing.T) {
+	const shapes = `{"oneOf":[{"properties":{"kind":{"const":"circle"},"r":{"type":"number"}},"required":["r"]},
+		{"properties":{"kind":{"const":"square"},"side":{"type":"number"}},"required":["side"]}]}`
+	for _, c := range []struct{ schema, data, want string }{
+		{`{"properties":{"total":{"type":"integer"}}}`, `{"total":"secret"}`, "type: /total must be an integer"},
+		{`{"properties":{"total":{"type":"integer"}}}`, `{"total":12.0}`, ""},
+		{`{"properties":{"total":{"type":"integer"}}}`, `{"total":1.25e1}`, "type: /total must be an integer"},
+		{`{"type":"object"}`, ``, "type: the data must be an object"},
+		{`{"type":["object","null"]}`, ``, ""},
+		{`{"required":["b","a"]}`, `{}`, "required: /b is required"},
+		{`{"items":{"minimum":0.5}}`, `[1,1,-7,1,1,1,1,1,1,1,-8]`, "minimum: /2 must be at least 0.5"},
+		{`{"maximum":9007199254740992}`, `9007199254740993`, "maximum: the data must be at most 9007199254740992"},
+		{`{"multipleOf":0.01}`, `19.99`, ""},
+		{`{"multipleOf":0.01}`, `19.991`, "multipleOf: the data must be a multiple of 0.01"},
+		{`{"enum":["a",1]}`, `1.0`, ""},
+		{`{"enum":["a",1]}`, `"secret"`, `enum: the data must be one of "a", 1`},
+		{`{"anyOf":[{"const":"a"},{"const":"b","type":"string"}]}`, `"c"`, `enum: the data must be one of "a", "b"`},
+		{`{"anyOf":[{"type":"string"},{"type":"null"}]}`, `7`, "type: the data must be a string or null"},
+		{`{"anyOf":[{"type":"string","maxLength":1},{"type":"null"}]}`, `"ab"`,
+			"maxLength: the data must have at most 1 character"},
+		{`{"anyOf":[{"minLength":3},{"maxLength":1}]}`, `"ab"`,
+			"anyOf: the data must fit one of the alternatives in #/properties/E"},
+		{shapes, `{"kind":"square","side":"secret"}`, "type: /side must be a number"},
+		{shapes, `{"kind":"secret"}`, `enum: /kind must be one of "circle", "square"`},
+		{shapes, `{"r":1,"side":1}`, "oneOf: the data must fit exactly one of the alternatives in #/properties/E"},
+		{`{"uniqueItems":true}`, `[{"a":1,"b":[]},{"b":[],"a":1.0}]`, "uniqueItems: the data must not have an item twice"},
+		{`{"uniqueItems":true}`, `[[1],[-1],"1",["1"]]`, ""},
+		{`{"dependentRequired":{"a":["b"]}}`, `{"a":1}`, `dependentRequired: /b is required together with "a"`},
+		{`{"prefixItems":[true],"items":false}`, `[1,2]`, "items: /1 is not allowed"},
+
+		// Names may be data too.
+		{`{"additionalProperties":false}`, `{"totl":1}`, "additionalProperties: /totl is not allowed"},
+		{`{"additionalProperties":false}`, `{"secret@example.com":1}`, "additionalProperties: /* is not allowed"},
+		{`{"additionalProperties":{"properties":{"n":{"type":"integer"}}}}`, `{"secret":{"n":""}}`,
+			"type: /*/n must be an integer"},
+		{`{"properties":{"a":{"propertyNames":{"maxLength":2}},"b":true}}`, `{"a":{"secret":1},"b":1}`,
+			"propertyNames: /a has a field whose name is not allowed"},
+
+		// What readers disagree on, or cannot represent.
+		{`{"properties":{"a":{"type":"integer"}}}`, `{"a":"x","\u0061":1}`,
+			"json: /a is given twice, and readers disagree on which one counts"},
+		{`{"minimum":0}`, `1e9999999999`,
+			"json: the data is a number with more than 400 digits, which most readers cannot represent"},
+		{`{"items":{"type":"integer"}}`, `[1e999999]`,
+			"json: /0 is a number with more than 400 digits, which most readers cannot represent"},
+		{`{"minimum":0}`, `5e-324`, ""},
+	} {
+		f := mustCompile(t, fileOf(c.schema))
+		for range 10 { // the library walks maps in any order
+			if got := verdict(f, "E", c.data); got != c.want {
+				t.Fatalf("%s against %s: %q, want %q", c.data, c.schema, got, c.want)
+			}
+		}
+	}
+}
+
+func TestFormats(t *testing.T) {
+	for name, cases := range map[string]map[string]bool{
+		"date": {"2028-02-29": true, "2027-02-29": false, "0000-01-01": false, "2027-1-01": false, "2027-01-011": false},
+		"date-time": {
+			"2027-01-01T10:00:00Z": true, "2027-01-01t10:00:00.123456789123z": true, "2027-01-01T10:00:00+05:30": true,
+			"2027-01-01T10:00:00": false, "2027-01-01 10:00:00Z": false, "2027-01-01T1:00:00.0Z": false,
+			"2027-01-01T10:00:00,5Z": false, "2027-01-01T10:00:00+16:00": false, "2027-01-01T10:00:00+01:60": false,
+			"2027-01-01T+1:00:00Z": false, "2016-12-31T23:59:60Z": false,
+		},
+		"uuid4": {
+			"123e4567-E89B-42d3-a456-426614174000": true, "123e4567e89b42d3a456426614174000": false,
+			"123e4567-e89b-42d3-a456-42661417400g": false,
+		},
+		"email": {"no address": true},
+	} {
+		for _, draft := range []string{"", `"$schema":"http://json-schema.org/draft-07/schema#",`} {
+			f := mustCompile(t, `{`+draft+`"properties":{"E":{"format":"`+name+`"}}}`)
+			for text, fits := range cases {
+				if got := verdict(f, "E", `"`+text+`"`); (got == "") != fits {
+					t.Errorf("%s as %s: %q", text, name, got)
+				}
+			}
+		}
+	}
+}
+
+func TestTheTopOfAFile(t *testing.T) {
+	const unknown, binary = "additionalProperties: the schema does not have this event type", "json: the data must be JSON"
+	const a = `"properties":{"A":{"type":"integer"},"Blob":{"description":"any bytes"}}`
+	for _, c := range []struct {
+		file, typ, data, want string
+		isBinary, closed      bool
+	}{
+		{file: `{` + a + `,"required":["A","Blob"]}`, typ: "A", data: `1`},
+		{file: `{` + a + `}`, typ: "B", data: `{"a":1,"a":1e999}`},
+		{file: `{` + a + `}`, typ: "B", data: "\xff", isBinary: true},
+		{file: `{` + a + `}`, typ: "A", data: "1", isBinary: true, want: binary},
+		{file: `{` + a + `,"additionalProperties":false}`, typ: "B", want: unknown, closed: true},
+		{file: `{` + a + `,"additionalProperties":false}`, typ: "Blob", data: "\xff", isBinary: true, closed: true},
+		{file: `{"$ref":"#/definitions/all","definitions":{"all":{` + a + `,"required":["Blob"]}}}`, typ: "A", data: `1`},
+		{file: `{"allOf":[{` + a + `},{"properties":{"B":true}}],"unevaluatedProperties":false}`, typ: "B", closed: true},
+		{file: `{"allOf":[{` + a + `}],"unevaluatedProperties":false}`, typ: "B", want: unknown, closed: true},
+		{file: `{"allOf":[{"properties":{"A":true}},{` + a + `}]}`, typ: "A", data: `""`,
+			want: "type: the data must be an integer"},
+		{file: `{"patternProperties":{"^Order":{"type":"object"}}}`, typ: "OrderPaid", data: `1`,
+			want: "type: the data must be an object"},
+		{file: `{"additionalProperties":{"type":"object"}}`, typ: "X", data: "x", isBinary: true, want: binary},
+		{file: `{"additionalProperties":{"type":"object"}}`, typ: "X", data: `{}`},
+		{file: `{"properties":{"Retired":false}}`, typ: "Retired", data: `{}`, want: unknown},
+	} {
+		f, got := mustCompile(t, c.file), ""
+		if v := new(Checker).Check(f, c.typ, []byte(c.data), c.isBinary); v != nil {
+			got = v.Rule + ": " + v.Message
+		}
+		if got != c.want || f.Closed() != c.closed {
+			t.Errorf("%s %q against %s: %q, want %q; closed: %v", c.typ, c.data, c.file, got, c.want, f.Closed())
+		}
+	}
+}
+
+// A document whose nodes are told apart by a tag costs as much as it has nodes.
+func TestTaggedAlternativesAreNotTriedInDepth(t *testing.T) {
+	f := mustCompile(t, withDefs(`"a":{"anyOf":[`+numbered(
+		`{"type":"object","properties":{"type":{"const":"n%d"},"content":{"items":{"$ref":"#/$defs/a"}}}}`, 12)+`]}`))
+	nested := func(leaf string) string {
+		return strings.Repeat(`{"type":"n11","content":[`, 40) + leaf + strings.Repeat(`]}`, 40)
+	}
+	if got := verdict(f, "E", nested(`{"type":"n3"}`)); got != "" {
+		t.Error(got)
+	}
+	if got := verdict(f, "E", nested(`7`)); !strings.HasPrefix(got, "type: /content/0/content/0/") {
+		t.Error(got)
+	}
+}
+
+func TestARequestHasABudget(t *testing.T) {
+	table := NewTable().With(api.SchemaRecord{Name: "s", Stores: []string{"*"}, Schema: []byte(withDefs(
+		`"a":{"allOf":[` + repeated(`{"$ref":"#/$defs/b"}`, 100) + `]},"b":{"allOf":[` + repeated(`{"type":"integer"}`, 100) + `]}`))})
+	events := make([]api.NewEvent, 100)
+	for i := range events {
+		events[i] = api.NewEvent{Type: "E", Data: []byte("1")}
+	}
+	if err := table.Admit(new(Checker), table.Named("s"), events); !err.Is(api.ErrTooLarge) {
+		t.Errorf("one large append: %v", err)
+	}
+	var request Checker
+	var err *api.Error
+	admitted := 0
+	for ; err == nil && admitted < len(events); admitted++ {
+		err = table.Admit(&request, table.Named("s"), events[:1])
+	}
+	if !err.Is(api.ErrOverloaded) || admitted < 10 {
+		t.Errorf("append %d of a request: %v", admitted, err)
+	}
+}
+
+func TestLargeChecksTakeTurns(t *testing.T) {
+	f := mustCompile(t, fileOf(`{"items":{"type":"integer"}}`))
+	places, large := make(gate, 1), []byte("["+repeated("1", 10_000)+"]")
+	places <- struct{}{}
+	if v := (&Checker{gate: places}).Check(f, "E", []byte("[1]"), false); v != nil { // a small one does not wait
+		t.Fatal(v)
+	}
+	var checks sync.WaitGroup
+	for range 4 {
+		checks.Go(func() {
+			if v := (&Checker{gate: places}).Check(f, "E", large, false); v != nil {
+				t.Error(v)
+			}
+		})
+	}
+	<-places
+	checks.Wait()
+	var m meter
+	m.start(places)
+	m.charge(2 * smallWork)
+	held := len(places)
+	if m.stop(); held != 1 || len(places) != 0 {
+		t.Errorf("a large check held %d places, and has left %d", held, len(places))
+	}
+}

@@ -1,0 +1,268 @@
+package schema
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"math/big"
+	"slices"
+)
+
+const (
+	maxBreaks      = 20
+	maxCompareWork = 20_000_000
+)
+
+// Compare returns the changes from one file to the next that can break writers or readers. It allows only what it
+// understands: new types, new optional fields, more values and wider bounds.
+func Compare(old, next *File) (breaks []string) {
+	c := &comparison{meter: unmetered(), kinds: kindsCache{}, tags: map[*subschema][]edge{}, done: map[pair]bool{}}
+	c.meter.used, c.meter.next = maxWork-maxCompareWork, maxWork
+	defer func() {
+		if failure := recover(); failure == (outOfWork{}) {
+			c.breaks = append(c.breaks, "the two versions are too complex to compare")
+		} else if failure != nil {
+			panic(failure)
+		}
+		breaks = c.breaks
+	}()
+	c.value(pair{old: old.root, next: next.root}, spot{})
+	return nil
+}
+
+// firstOf shortens a list of breaks for a reply.
+func firstOf(breaks []string) []string {
+	if len(breaks) <= maxBreaks {
+		return breaks
+	}
+	return append(breaks[:maxBreaks], fmt.Sprintf("and %d more", len(breaks)-maxBreaks))
+}
+
+// pair is what applies to a value before and after. If exact is set, the two must admit the same values.
+type pair struct {
+	old, next *subschema
+	exact     bool
+}
+
+// spot is where in an event a pair applies.
+type spot struct {
+	typ, path string
+	depth     int          // 0 for the top of the file
+	around    []*subschema // the old subschemas through which the value has been reached, the outermost first
+}
+
+func (at spot) within(name string) spot {
+	if at.depth == 0 {
+		return spot{typ: shorten(name, 80), depth: 1}
+	}
+	return spot{typ: at.typ, path: shorten(at.path+"/"+escapeToken.Replace(name), 200), depth: at.depth + 1}
+}
+
+type comparison struct {
+	meter  *meter
+	kinds  kindsCache
+	tags   map[*subschema][]edge
+	done   map[pair]bool
+	order  []pair // of done
+	breaks []string
+}
+
+func (c *comparison) add(at spot, format string, args ...any) {
+	c.meter.charge(2 * workPerNumber)
+	subject := at.typ + ": " + cmp.Or(at.path, "the data")
+	if at.depth == 0 {
+		subject = "the top of the file"
+	}
+	c.breaks = append(c.breaks, subject+" "+fmt.Sprintf(format, args...))
+}
+
+// try reports whether the pair is compatible, and leaves no trace if it is not.
+func (c *comparison) try(p pair, at spot) bool {
+	breaks, done := len(c.breaks), len(c.order)
+	if c.part(p, at); len(c.breaks) == breaks {
+		return true
+	}
+	for _, p := range c.order[done:] {
+		delete(c.done, p)
+	}
+	c.breaks, c.order = c.breaks[:breaks], c.order[:done]
+	return false
+}
+
+// value compares all that applies to a value. Readers rely on its JSON types.
+func (c *comparison) value(p pair, at spot) {
+	if was, is := widen(c.kinds.of(p.old)), widen(c.kinds.of(p.next)); was != is && at.depth > 0 && was != 0 {
+		c.add(at, "changes from %s to %s", was, is)
+	} else if was != 0 || p.exact {
+		c.part(p, at)
+	}
+}
+
+// widen makes an enum of fractions a number.
+func widen(k kinds) kinds {
+	if k&kindFraction != 0 {
+		return k | kindNumber
+	}
+	return k
+}
+
+// part compares two subschemas. A pair that is shared, or recursive, is compared once.
+func (c *comparison) part(p pair, at spot) {
+	p.old, p.next = p.old.resolved(), p.next.resolved()
+	old, next := p.old, p.next
+	c.meter.charge(2*workPerNumber + workPerValue*(len(old.edges)+len(next.edges)+len(old.Required)+len(next.Required)))
+	if c.done[p] {
+		return
+	}
+	c.done[p], c.order = true, append(c.order, p)
+	at.around = append(slices.Clip(at.around), old)
+	// An enum may have gained a type, and the top of a file is always an object.
+	if was, is := old.kinds, next.kinds; at.depth > 0 && old.values == nil && next.values == nil &&
+		(c.kinds.of(old)&^is != 0 || p.exact && was != is) {
+		c.add(at, "changes from %s to %s", was, is)
+		return
+	}
+	c.values(p, at)
+	c.text(p, at)
+	c.bounds(p, at)
+	c.fields(p, at)
+	c.items(p, at)
+	c.alternatives(p, at, "anyOf")
+	c.alternatives(p, at, "oneOf")
+	c.lists(p, at, p.exact, "allOf", "$ref")
+	for _, keyword := range []string{
+		"not", "if", "then", "else", "dependentSchemas", "contains", "unevaluatedItems", "unevaluatedProperties",
+	} {
+		c.lists(p, at, true, keyword)
+	}
+	c.lists(p, at, p.exact, "propertyNames")
+}
+
+func (c *comparison) values(p pair, at spot) {
+	was, is := p.old.values, p.next.values
+	switch {
+	case was == nil && is == nil:
+	case was == nil:
+		c.add(at, "is limited to %s", is)
+	case is == nil && (p.exact || was.kinds()&^p.next.kinds != 0):
+		c.add(at, "is no longer one of %s", was)
+	case is != nil:
+		lost := new(valueSet)
+		for _, v := range was.list {
+			if !is.keys[string(appendKey(nil, v, c.meter))] {
+				lost.add(v)
+			}
+		}
+		if lost.list != nil {
+			c.add(at, "loses the value %s", lost)
+		} else if p.exact && len(is.list) > len(was.list) {
+			c.add(at, "has other values")
+		}
+	}
+}
+
+func (c *comparison) text(p pair, at spot) {
+	was, is := p.old, p.next
+	if formatNamed(was.format) != formatNamed(is.format) {
+		c.add(at, "changes its format from %.40s to %.40s", cmp.Or(was.format, "none"), cmp.Or(is.format, "none"))
+	}
+	if (was.pattern == nil) != (is.pattern == nil) || was.pattern != nil && was.pattern.source != is.pattern.source {
+		c.add(at, "has another pattern")
+	}
+}
+
+// bound is a lower or an upper limit; at is nil if there is none.
+type bound struct {
+	at        *big.Rat
+	exclusive bool
+}
+
+func countBound(n *int) bound {
+	if n == nil {
+		return bound{}
+	}
+	return bound{at: big.NewRat(int64(*n), 1)}
+}
+
+func leastCount(n *int) bound { return countBound(cmp.Or(n, new(0))) }
+
+// tighter returns 1 if a admits less than b, and -1 if it admits more. sign is 1 for lower limits, and -1 for upper.
+func tighter(a, b bound, sign int) int {
+	rank := func(is bool) int { return map[bool]int{true: 1}[is] }
+	if a.at == nil || b.at == nil {
+		return rank(a.at != nil) - rank(b.at != nil)
+	}
+	return cmp.Or(sign*a.at.Cmp(b.at), rank(a.exclusive)-rank(b.exclusive))
+}
+
+func numberBound(inclusive, exclusive *big.Rat, sign int, k kinds) bound {
+	a, b := bound{at: inclusive}, bound{exclusive, true}
+	if exclusive != nil && exclusive.IsInt() && k&kindFraction == 0 { // for integers, > 0 is >= 1
+		b = bound{at: new(big.Rat).Add(exclusive, big.NewRat(int64(sign), 1))}
+	}
+	if tighter(b, a, sign) > 0 {
+		return b
+	}
+	return a
+}
+
+func (c *comparison) bounds(p pair, at spot) {
+	was, is := p.old, p.next
+	for _, b := range []struct {
+		name string
+		sign int
+		of   func(*subschema) bound
+	}{
+		{"minimum", 1, func(s *subschema) bound { return numberBound(s.Minimum, s.ExclusiveMinimum, 1, s.kinds) }},
+		{"maximum", -1, func(s *subschema) bound { return numberBound(s.Maximum, s.ExclusiveMaximum, -1, s.kinds) }},
+		{"minLength", 1, func(s *subschema) bound { return leastCount(s.MinLength) }},
+		{"maxLength", -1, func(s *subschema) bound { return countBound(s.MaxLength) }},
+		{"minItems", 1, func(s *subschema) bound { return leastCount(s.MinItems) }},
+		{"maxItems", -1, func(s *subschema) bound { return countBound(s.MaxItems) }},
+		{"minProperties", 1, func(s *subschema) bound { return leastCount(s.MinProperties) }},
+		{"maxProperties", -1, func(s *subschema) bound { return countBound(s.MaxProperties) }},
+		{"minContains", 1, func(s *subschema) bound { return countBound(cmp.Or(s.MinContains, new(1))) }},
+		{"maxContains", -1, func(s *subschema) bound { return countBound(s.MaxContains) }},
+	} {
+		if change := tighter(b.of(is), b.of(was), b.sign); change > 0 || change < 0 && p.exact {
+			c.add(at, "gets a stricter %s", b.name)
+		}
+	}
+	if a, b := was.MultipleOf, is.MultipleOf; (a == nil) != (b == nil) || a != nil && a.Cmp(b) != 0 {
+		if p.exact || b != nil && (a == nil || !new(big.Rat).Quo(a, b).IsInt()) {
+			c.add(at, "gets a stricter multipleOf")
+		}
+	}
+	if was.UniqueItems != is.UniqueItems {
+		c.add(at, "changes uniqueItems")
+	}
+	if !maps.EqualFunc(was.DependentRequired, is.DependentRequired,
+		func(a, b []string) bool { return maps.Equal(setOf(a), setOf(b)) }) {
+		c.add(at, "changes dependentRequired")
+	}
+}
+
+func setOf(names []string) map[string]bool {
+	set := make(map[string]bool, len(names))
+	for _, name := range names {
+		set[name] = true
+	}
+	return set
+}
+
+// lists compares the subschemas of the keywords one by one.
+func (c *comparison) lists(p pair, at spot, exact bool, keywords ...string) {
+	was, is := p.old.under(keywords...), p.next.under(keywords...)
+	if !slices.EqualFunc(was, is, func(a, b edge) bool { return a.name == b.name }) {
+		c.add(at, "changes %s", keywords[0])
+		return
+	}
+	for i := range was {
+		if next := (pair{was[i].to, is[i].to, exact}); !exact {
+			c.part(next, at)
+		} else if !c.try(next, spot{typ: at.typ, path: at.path, depth: at.depth + 1}) {
+			c.add(at, "changes %s", keywords[0])
+			return
+		}
+	}
+}

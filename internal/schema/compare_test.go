@@ -1,0 +1,113 @@
+package schema
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/quorate/quorate/api"
+)
+
+func TestCompare(t *testing.T) {
+	const (
+		a, ab   = `{"properties":{"a":{"type":"integer"}}}`, `{"properties":{"a":{"type":"integer"},"b":{"type":"string"}}}`
+		circle  = `{"type":"object","properties":{"kind":{"const":"circle"},"r":{"type":"number"}}}`
+		square  = `{"type":"object","properties":{"kind":{"const":"square"}}}`
+		squareR = `{"type":"object","properties":{"kind":{"const":"square"},"r":{"type":"string"}}}`
+	)
+	for _, c := range [][3]string{
+		{a, ab, ""},
+		{ab, a, "E: /b is removed"},
+		{a, `{"properties":{"a":{"type":"integer","description":"A."}},"title":"T"}`, ""},
+		{a, `{"properties":{"a":{"type":"number"}}}`, "E: /a changes from an integer to a number"},
+		{a, `{"properties":{"a":{"anyOf":[{"type":"integer"},{"type":"null"}]}}}`,
+			"E: /a changes from an integer to an integer or null"},
+		{`{"required":["a"]}`, `{"required":["b"]}`, "E: /b becomes required; E: /a becomes optional"},
+		{`{"required":["a"]}`, `{"required":["a"],"properties":{"a":{"type":"integer"}}}`, "E: /a gets further rules"},
+		{`{}`, `{"additionalProperties":false}`, "E: the data refuses unknown fields"},
+		{`{"additionalProperties":false}`, ab, ""},
+		{`{"additionalProperties":{"type":"integer"}}`, `{"additionalProperties":{"type":"integer"},"properties":{"a":{"type":"null"}}}`,
+			"E: /a changes from an integer to null"},
+		{`{"enum":["a","b"]}`, `{"type":"string","anyOf":[{"const":"c"},{"const":"b"},{"const":"a"}]}`, ""},
+		{`{"const":"a"}`, `{"enum":["a","b"]}`, ""},
+		{`{"enum":["a","b"]}`, `{"type":"string"}`, ""},
+		{`{"enum":["a","b"]}`, `{"enum":["a"]}`, `E: the data loses the value "b"`},
+		{`{"type":"string"}`, `{"enum":["a"]}`, `E: the data is limited to "a"`},
+		{`{"minimum":1,"maximum":5,"maxLength":3}`, `{"exclusiveMinimum":0,"maximum":6}`, ""},
+		{`{"type":"integer","exclusiveMinimum":0}`, `{"type":"integer","minimum":1}`, ""},
+		{`{"minimum":1}`, `{"exclusiveMinimum":1}`, "E: the data gets a stricter minimum"},
+		{`{"items":{}}`, `{"items":{"maxLength":9}}`, "E: /* gets a stricter maxLength"},
+		{`{"multipleOf":0.1}`, `{"multipleOf":0.01}`, ""},
+		{`{"multipleOf":0.01}`, `{"multipleOf":0.1}`, "E: the data gets a stricter multipleOf"},
+		{`{"pattern":"^a"}`, `{}`, "E: the data has another pattern"},
+		{`{"format":"date"}`, `{}`, "E: the data changes its format from date to none"},
+		{`{"format":"uri"}`, `{}`, ""},
+		{`{"not":{"maximum":1}}`, `{"not":{"maximum":2}}`, "E: the data changes not"},
+		{`{"not":{"maximum":1}}`, `{"not":{"maximum":1,"title":"T"}}`, ""},
+		{`{"anyOf":[` + circle + `,{"type":"null"}]}`, `{"anyOf":[{"type":"null"},` + square + `,` + circle + `]}`, ""},
+		{`{"oneOf":[` + circle + `,` + square + `]}`, `{"oneOf":[` + circle + `,` + squareR + `]}`, ""},
+		{`{"oneOf":[` + circle + `,` + squareR + `]}`, `{"oneOf":[` + square + `,` + circle + `]}`, "E: /r is removed"},
+		{`{"oneOf":[` + circle + `,` + square + `]}`, `{"oneOf":[` + circle + `,` + circle + `]}`, "E: the data changes oneOf"},
+		{`{"oneOf":[{"maximum":1},{"minimum":2}]}`, `{"oneOf":[{"maximum":2},{"minimum":2}]}`, "E: the data changes oneOf"},
+		{`{"anyOf":[` + circle + `,` + square + `]}`, `{"anyOf":[` + circle + `,` + square + `,{"type":"object"}]}`,
+			"E: the data gets an alternative of anyOf that readers cannot tell from an earlier one"},
+		{`{"allOf":[` + a + `,{"minProperties":1}]}`,
+			`{"allOf":[` + a + `,{"minProperties":1,"properties":{"a":{"minimum":1}}}]}`, "E: /a gets further rules"},
+		{`{"properties":{"next":{"$ref":"#/properties/E"}}}`,
+			`{"properties":{"next":{"$ref":"#/properties/E"},"b":{"type":"null"}}}`, ""},
+	} {
+		if got := strings.Join(Compare(mustCompile(t, fileOf(c[0])), mustCompile(t, fileOf(c[1]))), "; "); got != c[2] {
+			t.Errorf("%s to %s: %q, want %q", c[0], c[1], got, c[2])
+		}
+	}
+	for _, c := range [][3]string{
+		{a, ab, ""},
+		{ab, a, "the type b is removed"},
+		{a, `{"properties":{"a":{"$ref":"#/$defs/n"}},"required":["a"],"type":"object","$defs":{"n":{"type":"integer"}}}`, ""},
+		{a, `{"properties":{"a":{"type":"integer"}},"additionalProperties":false}`,
+			"the top of the file refuses unknown event types"},
+	} {
+		if got := strings.Join(Compare(mustCompile(t, c[0]), mustCompile(t, c[1])), "; "); got != c[2] {
+			t.Errorf("%s to %s: %q, want %q", c[0], c[1], got, c[2])
+		}
+	}
+}
+
+func TestChange(t *testing.T) {
+	record := func(name, stores, kind string) api.SchemaRecord {
+		kind, warn := strings.CutSuffix(kind, "?")
+		return api.SchemaRecord{
+			Name: name, Stores: strings.Fields(stores), Schema: []byte(fileOf(`{"type":"` + kind + `"}`)), Warn: warn,
+			Deleted: stores == "",
+		}
+	}
+	table := NewTable().With(record("shop", "tenant-* orders", "object")).With(record("trial", "tenant-7", "array")).
+		With(record("draft", "drafts", "object?"))
+	if a, b, c := table.Of("tenant-7"), table.Of("tenant-70"), table.Of("config"); a.Name != "trial" || b.Name != "shop" || c != nil {
+		t.Errorf("%v, %v, %v", a, b, c)
+	}
+	for _, c := range [][4]string{
+		{"other", "bills *-x", "null", "*-x overlaps tenant-* of schema shop"},
+		{"other", "orders", "object", "orders overlaps orders of schema shop"},
+		{"other", "bills", "null", ""},
+		{"other", "tenant-8", "object", ""},
+		{"other", "tenant-8", "null?", "in tenant-8, which moves from schema shop to other, E: the data changes"},
+		{"shop", "ten* orders", "object?", ""},
+		{"shop", "tenant-*", "object", "orders would no longer be checked"},
+		{"shop", "tenant-1 orders", "object", "tenant-* would no longer be checked"},
+		{"shop", "tenant-* orders", "null?", "E: the data changes from an object to null"},
+		{"shop", "", "", ""},
+		{"trial", "", "", "in tenant-7, which moves from schema trial to shop"},
+		{"draft", "drafts", "null?", ""},
+		{"draft", "drafts", "null", "E: the data changes"},
+	} {
+		next := table.With(record(c[0], c[1], c[2]))
+		_, err := table.Change(next, c[0], false)
+		if (err == nil) != (c[3] == "") || err != nil && !strings.Contains(err.Description, c[3]) {
+			t.Errorf("%q: %v", c, err)
+		}
+		breaks, forced := table.Change(next, c[0], true)
+		if overlaps := strings.Contains(c[3], "overlaps"); (forced != nil) != overlaps || (breaks != nil) != (err != nil && !overlaps) {
+			t.Errorf("%q, forced: %q, %v", c, breaks, forced)
+		}
+	}
+}

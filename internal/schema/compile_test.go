@@ -1,0 +1,172 @@
+package schema
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/quorate/quorate/api"
+)
+
+func TestRefusedFiles(t *testing.T) {
+	sound := filepath.Join(t.TempDir(), "sound.json")
+	if err := os.WriteFile(sound, []byte(`{"type":"object"}`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for file, want := range map[string]string{
+		`[]`:                             "it is an array, and must be a JSON object",
+		`{"a":`:                          "not JSON",
+		`{}`:                             "names no event type",
+		`{"$defs":{"A":{}}}`:             "names no event type",
+		`{"type":"array"}`:               "# has type, but the top of the file must be an object",
+		`{"oneOf":[{"required":["a"]}]}`: "# has oneOf, but the top",
+		`{"properties":{"":{}}}`:         "names a type that no event can have",
+		`{"properties":{"A":{},"A":{}}}`: "/properties/A is given twice",
+
+		fileOf(`{"$ref":"file://` + sound + `"}`):                                                                "a node loads nothing",
+		fileOf(`{"$ref":"address.json"}`):                                                                        `it refers to "address.json"`,
+		fileOf(`{"$ref":"https://json-schema.org/draft/2020-12/schema"}`):                                        "a node loads nothing",
+		`{"$schema":"file://` + sound + `","properties":{"E":{}}}`:                                               "a node loads nothing",
+		fileOf(`{"$ref":"#/$defs/Missing"}`):                                                                     `"#/$defs/Missing" not found`,
+		withDefs(`"a":{"anyOf":[{"type":"null"},{"$ref":"#/$defs/a"}]}`):                                         "refers to itself",
+		fileOf(strings.Repeat(`{"not":`, 40) + `{}` + strings.Repeat("}", 40)):                                   "more than 32 levels",
+		fileOf(strings.Repeat(`{"items":`, 70) + `{}` + strings.Repeat("}", 70)):                                 "more than 64 levels",
+		withDefs(`"a":{"$dynamicAnchor":"x","items":{"$dynamicRef":"#x"}},"b":{"$id":"b","$dynamicAnchor":"x"}`): "use $ref",
+
+		fileOf(`{"type":"int"}`):                                                    "#/properties/E/type is not valid JSON Schema",
+		fileOf(`{"type":["string",null]}`):                                          `the type "null" needs quotes`,
+		fileOf(`{"properties":{"a":{"required":true}}}`):                            "list the required fields in the object",
+		fileOf(`{"minimum":0,"exclusiveMinimum":true}`):                             "give it the bound itself",
+		fileOf(`{"minimum":1e999999}`):                                              "/properties/E/minimum is a number with more than 400 digits",
+		fileOf(`{"maxLength":18446744073709551615}`):                                "has a maxLength of more than 18 digits",
+		fileOf(`{"pattern":"(a)\\1"}`):                                              "backreference",
+		fileOf(`{"pattern":"^.{0,2000}$"}`):                                         "use maxLength",
+		fileOf(`{"patternProperties":{"(":{}}}`):                                    "a pattern for properties that cannot be used",
+		fileOf(`{"description":"` + strings.Repeat("a", api.MaxSchemaBytes) + `"}`): "at most 524288",
+	} {
+		if _, err := Compile([]byte(file)); err == nil || !strings.Contains(err.Description, want) {
+			t.Errorf("%.200s: %v, want %q", file, err, want)
+		}
+	}
+}
+
+func TestWarnings(t *testing.T) {
+	const draft7 = `{"$schema":"http://json-schema.org/draft-07/schema#","definitions":{"a":{"type":"object"}},"properties":{"E":`
+	for file, want := range map[string]string{
+		fileOf(`{"type":"object","requierd":["a"]}`): `#/properties/E has the unknown keyword "requierd", ` +
+			`which is ignored; did you mean required?`,
+		fileOf(`{"type":"object","nullable":true}`):                               "has nullable",
+		fileOf(`{"type":"object","minLength":1}`):                                 "ignored unless the value is a string",
+		fileOf(`{"properties":{"a":{}}}`):                                         `has no "type": "object"`,
+		fileOf(`{"type":"object","properties":{"a":{"format":"uri"}}}`):           "these formats are not checked: uri;",
+		fileOf(`{"format":"emoji","pattern":"\\p{Extended_Pictographic}"}`):       "has a pattern that is not checked",
+		fileOf(`{"type":"object","required":["a"],"additionalProperties":false}`): "no value fits",
+		draft7 + `{"$ref":"#/definitions/a","required":["a"]}}}`:                  "has required beside $ref",
+		draft7 + `{"prefixItems":[]}}}`:                                           "which its draft ignores",
+		`{"properties":{"total":{"type":"integer"}}}`:                             "the fields of one event",
+	} {
+		if got := mustCompile(t, file).Warnings; len(got) == 0 || !strings.Contains(got[0], want) {
+			t.Errorf("%s: %q, want %q", file, got, want)
+		}
+	}
+}
+
+// The files in testdata/tools have the shapes that these tools write, and the same event types.
+func TestFilesOfTools(t *testing.T) {
+	const placed = `{"id":"123e4567-e89b-42d3-a456-426614174000","at":"2027-01-01T10:00:00Z","mail":"ann@example.com",` +
+		`"state":"open","note":null,"point":[1.5,2],"lines":[{"sku":"a","price":"19.99"}]}`
+	paths, _ := filepath.Glob("testdata/tools/*")
+	if len(paths) < 4 {
+		t.Fatal(paths)
+	}
+	for _, path := range paths {
+		text, err := os.ReadFile(path)
+		if err == nil {
+			text, err = FromText(text, false)
+		}
+		if err != nil {
+			t.Fatal(path, err)
+		}
+		f := mustCompile(t, string(text))
+		if got := verdict(f, "OrderPlaced", placed); got != "" || len(f.Warnings) > 0 || Compare(f, f) != nil {
+			t.Errorf("%s: %s; %q; %q", path, got, f.Warnings, Compare(f, f))
+		}
+		for _, c := range [][3]string{
+			{`"open"`, `"lost"`, `enum: /state must be one of "open", "paid"`},
+			{`10:00:00Z`, `10:00:00`, "format: /at must be"},
+			{`ann@`, `ann..@`, "pattern: /mail must match"},
+			{`null`, `7`, "type: /note must be a string or null"},
+			{`,2]`, `,"2"]`, "type: /point/1 must be a number"},
+			{`"19.99"`, `"19.999"`, "pattern: /lines/0/price must match"},
+			{`"sku":"a",`, ``, "required: /lines/0/sku is required"},
+		} {
+			if got := verdict(f, "OrderPlaced", strings.Replace(placed, c[0], c[1], 1)); !strings.HasPrefix(got, c[2]) {
+				t.Errorf("%s with %s: %q, want %q", path, c[1], got, c[2])
+			}
+		}
+	}
+}
+
+func TestFromText(t *testing.T) {
+	for text, want := range map[string]string{
+		"b: 1\na: [x, 'y', 1.10, 0x1f, ~, True, yes, 2027-01-01, 9007199254740993]\n200: \"<\"": `{"b":1,"a":["x","y",1.10,31,null,true,"yes","2027-01-01",9007199254740993],"200":"<"}`,
+		"---\r\nm: &m {a: 1, b: 2}\r\nn:\r\n  <<: *m\r\n  b: 3\r\no: *m\r\n---\r\n":             `{"m":{"a":1,"b":2},"n":{"b":3,"a":1},"o":{"a":1,"b":2}}`,
+		"\ufeff{\"a\": 1}\n":    `{"a": 1}`,
+		"{\"a\": 1,\n}":         "it is not JSON",
+		"// events\n{}":         "it is not JSON",
+		" \n":                   "it is empty",
+		"a: 1\n---\nb: 2":       "it has 2 YAML documents",
+		"a: 1\nb: 2\na: 3":      `line 3: "a" is given twice`,
+		"enum: [010]":           "line 1: 010 can be text",
+		"maximum: .inf":         "line 1: JSON has no value .inf",
+		"a: !include other.yml": "line 1: the tag !include is not supported",
+		"a: &a [*a]":            "it has more than",
+		"a: &a {<<: *a}":        "it has more than",
+		"a0: &a0 [x]\n" + func() (bomb string) {
+			for i := range 40 {
+				bomb += fmt.Sprintf("a%d: &a%[1]d [*a%d, *a%[2]d]\n", i+1, i)
+			}
+			return bomb
+		}(): "it has more than",
+	} {
+		raw, err := FromText([]byte(text), false)
+		if err == nil && string(raw) != want || err != nil && !strings.HasPrefix(err.Error(), want) {
+			t.Errorf("%.100q: %.200s, %v; want %s", text, raw, err, want)
+		}
+	}
+}
+
+func TestDescribe(t *testing.T) {
+	f := mustCompile(t, `{"properties":{"Placed":{"$ref":"#/$defs/placed","description":"An order."},"Blob":{}},"$defs":{
+		"placed":{"type":"object","required":["at"],"properties":{
+			"at":{"anyOf":[{"type":"string","format":"date"},{"type":"null"}],"description":"The day."},
+			"parts":{"type":"array","items":{"$ref":"#/$defs/placed"}},
+			"state":{"enum":["open","paid"]},
+			"prices":{"type":"object","additionalProperties":{"type":"number"}}}}}}`)
+	var got []string
+	for _, e := range f.Describe() {
+		got = append(got, strings.TrimSpace(e.Name+": "+e.Kind+" "+e.Description))
+		for _, field := range e.Fields {
+			got = append(got, strings.TrimSpace(fmt.Sprintln(field.Path+":", field.Kind, field.Required, field.Description)))
+		}
+	}
+	if want := []string{
+		"Blob: anything", "Placed: object An order.", "at: string (date) or null true The day.", "parts: array false",
+		"parts[]: object false", "prices: object false", "prices.*: number false", `state: string ("open", "paid") false`,
+	}; !slices.Equal(got, want) {
+		t.Errorf("%q, want %q", got, want)
+	}
+
+	defs := `"0":{"description":"` + strings.Repeat("d", 400) + `"}`
+	for i := range 8 {
+		defs += fmt.Sprintf(`,"%d":{"properties":{%s}}`, i+1, numbered(fmt.Sprintf(`"%%d":{"$ref":"#/$defs/%d"}`, i), 50))
+	}
+	types := mustCompile(t, `{"properties":{`+numbered(`"E%d":{"$ref":"#/$defs/8"}`, 500)+`},"$defs":{`+defs+`}}`).Describe()
+	if raw, _ := json.Marshal(types); len(raw) > 700<<10 || len(types) != 500 || !types[0].Cut {
+		t.Errorf("shared subschemas give %d bytes for %d types", len(raw), len(types))
+	}
+}

@@ -1,0 +1,147 @@
+package schema
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/quorate/quorate/api"
+)
+
+// Limits of a description, which must fit into one reply although subschemas are shared.
+const (
+	maxDescribedBytes = 600 << 10
+	maxDescribedDepth = 6
+	maxDescription    = 500 // bytes
+)
+
+// Describe lists the event types, with their fields.
+func (f *File) Describe() []api.EventSchema {
+	types := make([]api.EventSchema, 0, len(f.types))
+	left, known := maxDescribedBytes, kindsCache{}
+	for _, name := range sortedKeys(f.types) {
+		left -= 100 + len(name)
+	}
+	for i, name := range sortedKeys(f.types) {
+		room := max(left, 0) / min(len(f.types)-i, 8) // so that one large type leaves some for the others
+		d := describer{kinds: known, left: room, event: api.EventSchema{Name: name}}
+		if parts := d.partsOf(f.types[name]); room > 2*maxDescription {
+			d.event.Kind, d.event.Description = d.kindOf(f.types[name], parts), descriptionOf(parts)
+			d.left -= len(d.event.Kind) + len(d.event.Description)
+			d.fields("", parts, nil)
+		} else {
+			d.event.Cut = true
+		}
+		types, left = append(types, d.event), left-(room-d.left)
+	}
+	return types
+}
+
+// describer describes one event type.
+type describer struct {
+	event api.EventSchema
+	kinds kindsCache
+	left  int // bytes; each subschema that it looks at counts too
+}
+
+// part is a subschema that applies to a value, or may.
+type part struct {
+	*subschema
+	optional bool // it is one of several alternatives for an object
+}
+
+func (d *describer) partsOf(all []*subschema) (parts []part) {
+	seen := map[*subschema]bool{}
+	var add func(s *subschema, optional bool)
+	add = func(s *subschema, optional bool) {
+		if d.left -= 1 + len(s.edges)/4; seen[s] || d.left < 0 {
+			return
+		}
+		seen[s], parts = true, append(parts, part{s, optional})
+		choices, objects := s.under("anyOf", "oneOf"), 0
+		for _, e := range choices {
+			if d.kinds.of(e.to)&kindObject != 0 {
+				objects++
+			}
+		}
+		for _, e := range s.under("$ref", "allOf") {
+			add(e.to, optional)
+		}
+		for _, e := range choices {
+			add(e.to, optional || objects > 1)
+		}
+	}
+	for _, s := range all {
+		add(s, false)
+	}
+	return parts
+}
+
+func descriptionOf(parts []part) (text string) {
+	for _, p := range parts {
+		text = cmp.Or(text, p.Description)
+	}
+	return shorten(text, maxDescription)
+}
+
+func (d *describer) kindOf(all []*subschema, parts []part) string {
+	var k kinds
+	for _, s := range all {
+		k |= d.kinds.of(s)
+	}
+	text, values, detail := k.list(false), new(valueSet), ""
+	for _, p := range parts {
+		if detail = cmp.Or(detail, shorten(p.format, 40)); p.values != nil {
+			for _, v := range p.values.list[:min(len(p.values.list), 9)] {
+				if len(values.list) < 9 && kindOf(v)&(kindArray|kindObject) == 0 {
+					values.add(v)
+				}
+			}
+		}
+	}
+	if detail = cmp.Or(values.String(), detail); detail == "" {
+		return text
+	}
+	first, rest, _ := strings.Cut(text, " ")
+	return strings.TrimSpace(first + " (" + detail + ") " + rest)
+}
+
+// fields adds the fields and items of a value. above has the subschemas of the values that contain it.
+func (d *describer) fields(path string, parts []part, above []*subschema) {
+	children, required, described := map[string][]*subschema{}, map[string]bool{}, above
+	for _, p := range parts {
+		if slices.Contains(above, p.subschema) { // it is recursive
+			continue
+		}
+		described = append(slices.Clip(described), p.subschema)
+		for _, name := range p.Required {
+			required["."+name] = required["."+name] || !p.optional
+		}
+		d.left -= len(p.Required) / 4
+		for _, e := range p.edges {
+			switch {
+			case e.keyword == "properties":
+				children["."+e.name] = append(children["."+e.name], e.to)
+			case e.to.isAnything() || e.to.isNothing():
+			case e.keyword == "items" || e.keyword == "prefixItems":
+				children["[]"] = append(children["[]"], e.to)
+			case e.keyword == "additionalProperties" || e.keyword == "patternProperties":
+				children[".*"] = append(children[".*"], e.to)
+			}
+		}
+	}
+	for _, name := range sortedKeys(children) {
+		inner := d.partsOf(children[name])
+		field := api.FieldSchema{
+			Path: strings.TrimPrefix(path+shorten(name, 80), "."), Kind: d.kindOf(children[name], inner),
+			Required: required[name], Description: descriptionOf(inner),
+		}
+		d.left -= 70 + len(field.Path) + len(field.Kind) + len(field.Description)
+		if d.left < 0 || strings.Count(path, ".")+strings.Count(path, "[]") >= maxDescribedDepth {
+			d.event.Cut = true
+			return
+		}
+		d.event.Fields = append(d.event.Fields, field)
+		d.fields(field.Path, inner, described)
+	}
+}

@@ -1,0 +1,159 @@
+package schema
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/quorate/quorate/internal/base/shell"
+)
+
+// assertions has the keywords that can refuse a value, each with the first draft that has it.
+var assertions = map[string]int{
+	"$ref": 4, "type": 4, "enum": 4, "allOf": 4, "anyOf": 4, "oneOf": 4, "not": 4, "format": 4, "pattern": 4,
+	"minimum": 4, "maximum": 4, "exclusiveMinimum": 4, "exclusiveMaximum": 4, "multipleOf": 4,
+	"minLength": 4, "maxLength": 4, "items": 4, "additionalItems": 4, "minItems": 4, "maxItems": 4, "uniqueItems": 4,
+	"properties": 4, "patternProperties": 4, "additionalProperties": 4, "required": 4, "dependencies": 4,
+	"minProperties": 4, "maxProperties": 4,
+	"const": 6, "contains": 6, "propertyNames": 6, "if": 7, "then": 7, "else": 7,
+	"$recursiveRef": 2019, "dependentRequired": 2019, "dependentSchemas": 2019, "minContains": 2019,
+	"maxContains": 2019, "unevaluatedItems": 2019, "unevaluatedProperties": 2019,
+	"$dynamicRef": 2020, "prefixItems": 2020,
+}
+
+// annotations has the keywords that refuse nothing: those of the drafts, and those that common tools add.
+var annotations = []string{
+	"$schema", "$id", "id", "$anchor", "$dynamicAnchor", "$recursiveAnchor", "$vocabulary", "$comment", "$defs",
+	"definitions", "title", "description", "default", "examples", "deprecated", "readOnly", "writeOnly",
+	"contentEncoding", "contentMediaType", "contentSchema",
+	"discriminator", "example", "externalDocs", "markdownDescription", "errorMessage", "enumNames", "tsType",
+}
+
+// appliesTo has the JSON types of the keywords that people put on the wrong one.
+var appliesTo = map[string]kinds{
+	"minimum": kindNumber, "maximum": kindNumber, "exclusiveMinimum": kindNumber, "exclusiveMaximum": kindNumber,
+	"multipleOf": kindNumber, "minLength": kindString, "maxLength": kindString, "pattern": kindString,
+	"items": kindArray, "minItems": kindArray, "maxItems": kindArray, "uniqueItems": kindArray,
+	"properties": kindObject, "required": kindObject,
+}
+
+var knownKeywords = append(sortedKeys(assertions), annotations...)
+
+const maxWarnings = 20
+
+// lint collects what a file has that its author may expect to have an effect.
+type lint struct {
+	list    []string
+	more    int
+	formats []string // those that nothing checks
+}
+
+func (l *lint) add(s *subschema, format string, args ...any) {
+	if len(l.list) == maxWarnings {
+		l.more++
+		return
+	}
+	l.list = append(l.list, s.location()+" "+fmt.Sprintf(format, args...))
+}
+
+// keywords returns those of a subschema that have an effect, and warns of the others.
+func (l *lint) keywords(s *subschema, raw object) (asserts []string) {
+	_, isTuple := raw["items"].([]value)
+	_, hasIf := raw["if"]
+	for _, keyword := range sortedKeys(raw) {
+		since, isAssertion := assertions[keyword]
+		switch {
+		case slices.Contains(annotations, keyword), strings.HasPrefix(keyword, "x-"):
+		case keyword == "nullable":
+			l.add(s, `has nullable, which JSON Schema ignores; add "null" to its type`)
+		case !isAssertion && len(l.list) == maxWarnings:
+			l.more++
+		case !isAssertion:
+			keyword = shorten(keyword, 40)
+			l.add(s, "has the unknown keyword %q, which is ignored%s", keyword, shell.DidYouMean(keyword, knownKeywords))
+		case s.DraftVersion < 2019 && s.Ref != nil && keyword != "$ref":
+			l.add(s, "has %s beside $ref, where draft %d ignores it; put the two into allOf", keyword, s.DraftVersion)
+		case s.DraftVersion < since:
+			l.add(s, "has %s, which its draft ignores; set $schema to draft 2020-12, with prefixItems for tuples", keyword)
+		case keyword == "additionalItems" && !isTuple:
+			l.add(s, "has additionalItems, which is ignored unless items is a list")
+		case (keyword == "then" || keyword == "else") && !hasIf:
+			l.add(s, "has %s, which is ignored without if", keyword)
+		default:
+			asserts = append(asserts, keyword)
+			if k := appliesTo[keyword]; k != 0 && s.Types != nil && kindsNamed(s.Types.ToStrings())&k == 0 {
+				l.add(s, "has %s, which is ignored unless the value is %s", keyword, k)
+			}
+		}
+	}
+	for _, name := range s.Required {
+		if s.AdditionalProperties == false && s.PatternProperties == nil && s.Properties[name] == nil {
+			l.add(s, "requires %.40q, which is not among its properties, so no value fits", name)
+		}
+	}
+	return asserts
+}
+
+// types warns of a file that does not seem to be about event types.
+func (l *lint) types(f *File) {
+	plain, known := 0, kindsCache{}
+	for _, name := range sortedKeys(f.types) {
+		k := known.ofAll(f.types[name])
+		if k&kindObject == 0 && k&^kindNull != 0 {
+			plain++
+		}
+		if s := f.types[name][0].resolved(); k == anyKind && len(s.Required)+len(s.Properties) > 0 {
+			l.add(s, `has no "type": "object", so data of any other type fits, and so does an event without data`)
+		}
+	}
+	if 2*plain > len(f.types) {
+		l.list = slices.Insert(l.list, 0, fmt.Sprintf("the file's event types are %s, and most are not objects; "+
+			"if these are the fields of one event, put its schema under the event's type in properties",
+			shorten(strings.Join(sortedKeys(f.types), ", "), 100)))
+	}
+}
+
+func (l *lint) warnings() []string {
+	if slices.Sort(l.formats); l.formats != nil {
+		l.list = append(l.list, fmt.Sprintf("these formats are not checked: %s; only date, date-time and uuid are, "+
+			"so add a pattern", shorten(strings.Join(slices.Compact(l.formats), ", "), 200)))
+	}
+	if l.more > 0 {
+		l.list = append(l.list, fmt.Sprintf("and %d more", l.more))
+	}
+	return l.list
+}
+
+// kindsCache has the JSON types that subschemas may admit, with all that applies to the same value.
+type kindsCache map[*subschema]kinds
+
+func (c kindsCache) of(s *subschema) kinds {
+	k, known := c[s]
+	if known {
+		return k
+	}
+	k = s.kinds
+	for _, e := range s.under("$ref", "allOf") {
+		k &= c.of(e.to)
+	}
+	for _, keyword := range []string{"anyOf", "oneOf"} {
+		var either kinds
+		choices := s.under(keyword)
+		for _, e := range choices {
+			either |= c.of(e.to)
+		}
+		if choices != nil {
+			k &= either
+		}
+	}
+	c[s] = k
+	return k
+}
+
+func (c kindsCache) ofAll(all []*subschema) kinds {
+	k := anyKind
+	for _, s := range all {
+		k &= c.of(s)
+	}
+	return k
+}

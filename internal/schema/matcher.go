@@ -1,0 +1,112 @@
+package schema
+
+import (
+	"regexp/syntax"
+	"unicode/utf8"
+)
+
+// matcher runs a pattern's program on all its states at once, as package regexp does, and charges each step. It is
+// for one goroutine.
+type matcher struct {
+	*pattern
+	meter    *meter
+	looks    []*matcher
+	anchored bool
+
+	round            uint64
+	seen             []uint64 // by instruction: the last round that has reached it
+	pending, waiting []uint32 // instructions to follow at this position, and those that wait for its character
+}
+
+func newMatcher(p *pattern, m *meter) *matcher {
+	x := &matcher{pattern: p, meter: m, seen: make([]uint64, len(p.prog.Inst))}
+	x.anchored = p.prog.StartCond()&syntax.EmptyBeginText != 0
+	for _, look := range p.looks {
+		x.looks = append(x.looks, newMatcher(look, m))
+	}
+	return x
+}
+
+// MatchString implements jsonschema.Regexp.
+func (x *matcher) MatchString(s string) bool { return x.run(s, 0, true, -1) }
+
+// holds reports whether the lookaround holds at the position.
+func (x *matcher) holds(s string, at int) bool {
+	if x.behind {
+		return x.run(s, 0, true, at) != x.negated
+	}
+	return x.run(s, at, false, -1) != x.negated
+}
+
+// run reports whether a match begins at the position, or later if it floats. Unless end is negative, the match must end
+// there.
+func (x *matcher) run(s string, at int, floats bool, end int) bool {
+	x.meter.charge(workPerField)
+	floats = floats && !x.anchored
+	before := rune(-1)
+	if at > 0 {
+		before, _ = utf8.DecodeLastRuneInString(s[:at])
+	}
+	x.pending = append(x.pending[:0], uint32(x.prog.Start))
+	for {
+		next, size := rune(-1), 0
+		if at < len(s) {
+			next, size = utf8.DecodeRuneInString(s[at:])
+		}
+		if x.follow(s, at, before, next) && (end < 0 || at == end) {
+			return true
+		}
+		for _, pc := range x.waiting {
+			if in := &x.prog.Inst[pc]; in.MatchRune(next) {
+				x.pending = append(x.pending, in.Out)
+			}
+		}
+		if floats {
+			x.pending = append(x.pending, uint32(x.prog.Start))
+		}
+		if size == 0 || at == end || len(x.pending) == 0 {
+			return false
+		}
+		before, at = next, at+size
+	}
+}
+
+// follow moves the pending instructions to those that read a character, and reports whether one was a match.
+func (x *matcher) follow(s string, at int, before, next rune) (matches bool) {
+	x.round++
+	x.waiting = x.waiting[:0]
+	steps := 0
+	for ; len(x.pending) > 0; steps++ {
+		pc := x.pending[len(x.pending)-1]
+		x.pending = x.pending[:len(x.pending)-1]
+		if x.seen[pc] == x.round {
+			continue
+		}
+		x.seen[pc] = x.round
+		passes := true
+		in := &x.prog.Inst[pc]
+		switch in.Op {
+		case syntax.InstAlt, syntax.InstAltMatch:
+			x.pending = append(x.pending, in.Arg)
+		case syntax.InstEmptyWidth:
+			passes = in.MatchEmptyWidth(before, next)
+		case syntax.InstCapture:
+			passes = in.Arg%2 == 1 || x.looks[in.Arg/2-1].holds(s, at)
+		case syntax.InstNop:
+		case syntax.InstMatch:
+			passes, matches = false, true
+		case syntax.InstFail:
+			passes = false
+		default:
+			passes, x.waiting = false, append(x.waiting, pc)
+			if len(in.Rune) > 16 || len(in.Rune) == 1 && syntax.Flags(in.Arg)&syntax.FoldCase != 0 {
+				steps += 3 // it searches a table
+			}
+		}
+		if passes {
+			x.pending = append(x.pending, in.Out)
+		}
+	}
+	x.meter.charge(workPerStep * steps)
+	return matches
+}

@@ -1,0 +1,255 @@
+package schema
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"regexp/syntax"
+	"strconv"
+	"strings"
+	"unicode/utf16"
+	"unicode/utf8"
+
+	"github.com/santhosh-tekuri/jsonschema/v6"
+)
+
+const (
+	maxPatternSize = 150_000 // instructions in all patterns of a file, with what parsing them costs
+	maxLookDepth   = 4       // of lookarounds within lookarounds
+)
+
+// pattern is a regular expression of ECMAScript, compiled by regexp/syntax. Each lookaround is a program of its own,
+// and stands in its parent as an empty capture group.
+type pattern struct {
+	source          string
+	err             error // why it cannot be used
+	prog            *syntax.Prog
+	looks           []*pattern // by the number of their group, from 1
+	behind, negated bool       // set for a lookaround
+}
+
+func (p *pattern) String() string { return p.source }
+
+// MatchString implements jsonschema.Regexp. Checks call a matcher instead.
+func (p *pattern) MatchString(string) bool { panic("a pattern is used without a meter") }
+
+// patterns compiles the patterns of one file.
+type patterns struct {
+	known map[string]*pattern
+	size  int
+}
+
+var errPatternsTooLarge = errors.New("the patterns of the file are too large together; " +
+	"replace long repetitions such as {1,1000} with maxLength")
+
+// compile implements jsonschema.RegexpEngine. It leaves errors to the caller, who knows whether a format can stand in.
+func (ps *patterns) compile(source string) (jsonschema.Regexp, error) {
+	p := ps.known[source]
+	if p == nil {
+		p = &pattern{source: source}
+		if ps.size += 2 * len(source); ps.size > maxPatternSize {
+			p.err = errPatternsTooLarge
+		} else if t := (translator{rest: source, all: ps}); t.body(p, 0) && t.rest != "" {
+			p.err = errors.New("it has a ) without a (")
+		}
+		ps.known[source] = p
+	}
+	return p, nil
+}
+
+// translator rewrites a pattern in the syntax of Go. What only Go, Python or Rust know passes unchanged.
+type translator struct {
+	rest  string
+	all   *patterns
+	folds bool // a flag may have turned on case folding
+}
+
+const (
+	spaces    = `\t-\r \xa0\x{1680}\x{2000}-\x{200a}\x{2028}\x{2029}\x{202f}\x{205f}\x{3000}\x{feff}`
+	notSpaces = `\x00-\x08\x0e-\x1f!-\x9f\xa1-\x{167f}\x{1681}-\x{1fff}\x{200b}-\x{2027}\x{202a}-\x{202e}` +
+		`\x{2030}-\x{205e}\x{2060}-\x{2fff}\x{3001}-\x{fefe}\x{ff00}-\x{10ffff}`
+)
+
+var (
+	lookaround    = regexp.MustCompile(`^\(\?<?[=!]`)
+	namedGroup    = regexp.MustCompile(`^\(\?P?<\w+>`)
+	inlineFlags   = regexp.MustCompile(`^\(\?[imsU]{1,4}[:)]`)
+	posixClass    = regexp.MustCompile(`^\[:\^?[a-z]{4,6}:]`)
+	unicodeEscape = regexp.MustCompile(
+		`^\\u(?:\{([[:xdigit:]]{1,6})}|([dD][89abAB][[:xdigit:]]{2})\\u([dD][c-fC-F][[:xdigit:]]{2})|([[:xdigit:]]{4}))`)
+	property = regexp.MustCompile(`^(\\[pP]\{)(?:Script=|sc=|General_Category=|gc=)?(\w+})`)
+)
+
+func (t *translator) take(n int) (taken string) {
+	taken, t.rest = t.rest[:n], t.rest[n:]
+	return taken
+}
+
+func (t *translator) skip(prefix string) (has bool) {
+	t.rest, has = strings.CutPrefix(t.rest, prefix)
+	return has && prefix != ""
+}
+
+// body compiles up to the end, or up to a ) that it has not opened. It reports whether that has succeeded.
+func (t *translator) body(p *pattern, depth int) bool {
+	var out strings.Builder
+	dot := `[^\n\r\x{2028}\x{2029}]`
+	for open := 0; t.rest != "" && (open > 0 || t.rest[0] != ')') && p.err == nil; {
+		switch c := t.rest[0]; {
+		case c == '\\':
+			out.WriteString(t.escape(false))
+		case c == '[':
+			t.class(&out)
+		case t.skip("."):
+			out.WriteString(dot)
+		case t.skip(")"):
+			open--
+			out.WriteByte(')')
+		case c != '(':
+			out.WriteString(t.take(1))
+		case lookaround.MatchString(t.rest):
+			p.err = t.look(p, depth)
+			out.WriteString("()")
+		case inlineFlags.MatchString(t.rest):
+			flags := t.take(len(inlineFlags.FindString(t.rest)))
+			out.WriteString(flags)
+			t.folds = t.folds || strings.Contains(flags, "i")
+			if strings.Contains(flags, "s") {
+				dot = "."
+			}
+			open += strings.Count(flags, ":")
+		case t.skip("(?:"), t.skip(namedGroup.FindString(t.rest)), !strings.HasPrefix(t.rest, "(?") && t.skip("("):
+			open++
+			out.WriteString("(?:")
+		default:
+			p.err = fmt.Errorf("the group %.10s is not supported", t.rest)
+		}
+	}
+	if p.err == nil {
+		p.prog, p.err = t.assemble(out.String())
+	}
+	return p.err == nil
+}
+
+func (t *translator) look(parent *pattern, depth int) error {
+	opening := t.take(len(lookaround.FindString(t.rest)))
+	p := &pattern{behind: strings.Contains(opening, "<"), negated: strings.Contains(opening, "!")}
+	parent.looks = append(parent.looks, p)
+	switch {
+	case depth == maxLookDepth:
+		return fmt.Errorf("its lookarounds are nested more than %d deep", maxLookDepth)
+	case t.body(p, depth+1) && !t.skip(")"):
+		return errors.New("it has a ( without a )")
+	}
+	return p.err
+}
+
+func (t *translator) class(out *strings.Builder) {
+	switch {
+	case t.skip("[]"):
+		out.WriteString(`[^\x00-\x{10ffff}]`)
+		return
+	case t.skip("[^]"):
+		out.WriteString(`[\x00-\x{10ffff}]`)
+		return
+	}
+	out.WriteString(t.take(1))
+	for afterSet := false; t.rest != "" && t.rest[0] != ']'; {
+		isSet := len(t.rest) > 1 && t.rest[0] == '\\' && strings.Contains("dDsSwWpP", t.rest[1:2])
+		switch c := t.rest[0]; {
+		case c == '\\':
+			out.WriteString(t.escape(true))
+		case c == '[' && posixClass.MatchString(t.rest):
+			out.WriteString(t.take(len(posixClass.FindString(t.rest))))
+		case c == '[', c == '-' && (afterSet || len(t.rest) > 2 && t.rest[1] == '\\' &&
+			strings.Contains("dDsSwW", t.rest[2:3])): // [\w-.] and [+-\d] have no range
+			out.WriteString(`\` + t.take(1))
+		default:
+			out.WriteString(t.take(1))
+		}
+		afterSet = isSet
+	}
+	out.WriteString(t.take(min(1, len(t.rest))))
+}
+
+func (t *translator) escape(inClass bool) string {
+	if m := unicodeEscape.FindStringSubmatch(t.rest); m != nil {
+		t.take(len(m[0]))
+		first, _ := strconv.ParseUint(m[1]+m[2]+m[4], 16, 32)
+		if second, err := strconv.ParseUint(m[3], 16, 32); err == nil {
+			first = uint64(utf16.DecodeRune(rune(first), rune(second)))
+		}
+		return fmt.Sprintf(`\x{%x}`, first)
+	}
+	if m := property.FindStringSubmatch(t.rest); m != nil {
+		t.take(len(m[0]))
+		return m[1] + m[2]
+	}
+	_, size := utf8.DecodeRuneInString(t.rest[1:])
+	switch e := t.take(1 + size); {
+	case size > 1:
+		return e[1:]
+	case e == `\s` && inClass:
+		return spaces
+	case e == `\S` && inClass:
+		return notSpaces
+	case e == `\s`:
+		return "[" + spaces + "]"
+	case e == `\S`:
+		return "[^" + spaces + "]"
+	case e == `\b` && inClass:
+		return `\x08`
+	case e == `\Z`:
+		return `\z`
+	case e == `\c` && t.rest != "":
+		return fmt.Sprintf(`\x%02x`, t.take(1)[0]%32)
+	case e == `\Q`: // Go would quote what this translator has added
+		return `\k`
+	default:
+		return e
+	}
+}
+
+// assemble compiles a pattern in the syntax of Go, if the file has room for it.
+func (t *translator) assemble(expr string) (*syntax.Prog, error) {
+	t.all.size += 20 + len(expr)/4 + 400*(strings.Count(expr, `\p`)+strings.Count(expr, `\P`)) // Unicode's tables
+	for i := 1; t.folds && i < len(expr); i++ {
+		if expr[i-1] == '-' && (expr[i] >= utf8.RuneSelf || strings.HasPrefix(expr[i:], `\x{`)) {
+			t.all.size += 8000 // the parser folds each character of a range
+		}
+	}
+	if t.all.size > maxPatternSize {
+		return nil, errPatternsTooLarge
+	}
+	re, err := syntax.Parse(expr, syntax.Perl)
+	if wrong, is := errors.AsType[*syntax.Error](err); is {
+		switch wrong.Code {
+		case syntax.ErrInvalidRepeatSize:
+			return nil, errors.New("it repeats something more than 1,000 times; use maxLength")
+		case syntax.ErrInvalidEscape:
+			return nil, fmt.Errorf("%.20s is not supported, and neither is any backreference", wrong.Expr)
+		}
+		return nil, fmt.Errorf("%s: %.40s", wrong.Code, wrong.Expr)
+	} else if err != nil {
+		return nil, err
+	}
+	if t.all.size += sizeOf(re); t.all.size > maxPatternSize {
+		return nil, errPatternsTooLarge
+	}
+	return syntax.Compile(re.Simplify())
+}
+
+// sizeOf returns about how many instructions the expression compiles to.
+func sizeOf(re *syntax.Regexp) int {
+	n := 1
+	if re.Op == syntax.OpLiteral {
+		n = len(re.Rune)
+	}
+	for _, sub := range re.Sub {
+		n += sizeOf(sub)
+	}
+	if re.Op == syntax.OpRepeat {
+		n *= max(re.Min, re.Max, 1)
+	}
+	return n
+}

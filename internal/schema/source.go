@@ -1,0 +1,168 @@
+package schema
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"regexp"
+	"slices"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/quorate/quorate/api"
+)
+
+// FromText returns the JSON of a file that is written in JSON or in YAML. Fields keep their order, and numbers their
+// digits. A file that begins with a brace counts as JSON, unless isYAML is set.
+func FromText(text []byte, isYAML bool) (json.RawMessage, error) {
+	raw, flaw := api.ReadJSON(text)
+	switch start := bytes.TrimSpace(text); {
+	case flaw == "":
+		return raw, nil
+	case len(start) == 0:
+		return nil, errors.New("it is empty")
+	case !isYAML && (start[0] == '{' || start[0] == '/'):
+		return nil, errors.New("it is not JSON: " + flaw)
+	}
+	var docs []*yaml.Node
+	for d := yaml.NewDecoder(bytes.NewReader(text)); ; {
+		doc := new(yaml.Node)
+		if err := d.Decode(doc); err == io.EOF {
+			break
+		} else if err != nil {
+			return nil, fmt.Errorf("it is neither JSON nor YAML: %w", err)
+		}
+		if top := doc.Content[0]; top.ShortTag() != "!!null" {
+			docs = append(docs, top)
+		}
+	}
+	if len(docs) != 1 {
+		return nil, fmt.Errorf("it has %d YAML documents; put all event types into one", len(docs))
+	}
+	var c converter
+	err := c.write(docs[0], 0)
+	return c.out, err
+}
+
+// converter writes YAML as JSON.
+type converter struct {
+	out    []byte
+	merged int // fields that << has been asked for
+}
+
+var errExpands = fmt.Errorf("it has more than %d KiB as JSON, or more than %d levels",
+	api.MaxSchemaBytes>>10, maxFileDepth)
+
+func (c *converter) write(n *yaml.Node, depth int) error {
+	if len(c.out) > api.MaxSchemaBytes || depth > maxFileDepth { // aliases can repeat and contain themselves
+		return errExpands
+	}
+	if n.Kind == yaml.AliasNode {
+		n = n.Alias
+	}
+	if n.Kind == yaml.ScalarNode {
+		return c.scalar(n)
+	}
+	items, brackets := n.Content, "[]"
+	if n.Kind == yaml.MappingNode {
+		var err error
+		if items, err = c.fieldsOf(n, depth); err != nil {
+			return err
+		}
+		brackets = "{}"
+	}
+	c.out = append(c.out, brackets[0])
+	for i, item := range items {
+		isName := n.Kind == yaml.MappingNode && i%2 == 0
+		if i > 0 && (isName || n.Kind != yaml.MappingNode) {
+			c.out = append(c.out, ',')
+		}
+		if isName {
+			c.out = append(appendString(c.out, item.Value), ':')
+		} else if err := c.write(item, depth+1); err != nil {
+			return err
+		}
+	}
+	c.out = append(c.out, brackets[1])
+	return nil
+}
+
+// fieldsOf returns the names and values of a mapping in turn, with those that << merges into it.
+func (c *converter) fieldsOf(n *yaml.Node, depth int) (fields []*yaml.Node, _ error) {
+	if n.Kind == yaml.AliasNode {
+		n = n.Alias
+	}
+	if c.merged += 1 + len(n.Content); c.merged > api.MaxSchemaBytes || depth > maxFileDepth {
+		return nil, errExpands
+	} else if n.Kind != yaml.MappingNode {
+		return nil, fmt.Errorf("line %d: << needs a mapping", n.Line)
+	}
+	var sources []*yaml.Node
+	has := map[string]bool{}
+	for pair := range slices.Chunk(n.Content, 2) {
+		name, v := pair[0], pair[1]
+		if name.Kind == yaml.AliasNode {
+			name = name.Alias
+		}
+		switch {
+		case name.Kind != yaml.ScalarNode:
+			return nil, fmt.Errorf("line %d: the name of a field must be text", name.Line)
+		case has[name.Value]:
+			return nil, fmt.Errorf("line %d: %.40q is given twice", name.Line, name.Value)
+		case name.ShortTag() != "!!merge":
+			has[name.Value], fields = true, append(fields, name, v)
+		case v.Kind == yaml.SequenceNode:
+			sources = append(sources, v.Content...)
+		default:
+			sources = append(sources, v)
+		}
+	}
+	for _, source := range sources {
+		more, err := c.fieldsOf(source, depth+1)
+		if err != nil {
+			return nil, err
+		}
+		for pair := range slices.Chunk(more, 2) {
+			if c.merged++; !has[pair[0].Value] {
+				has[pair[0].Value], fields = true, append(fields, pair...)
+			}
+		}
+	}
+	return fields, nil
+}
+
+var leadingZero = regexp.MustCompile(`^[-+]?0[\d_]+$`)
+
+func (c *converter) scalar(n *yaml.Node) error {
+	switch tag := n.ShortTag(); tag {
+	case "!!str", "!!timestamp", "!!binary", "!!merge":
+		c.out = appendString(c.out, n.Value)
+		return nil
+	case "!!int", "!!float", "!!bool", "!!null":
+	default:
+		return fmt.Errorf("line %d: the tag %.40s is not supported", n.Line, tag)
+	}
+	if leadingZero.MatchString(n.Value) {
+		return fmt.Errorf("line %d: %.40s can be text, an octal or a decimal number; quote it, or leave the zero out",
+			n.Line, n.Value)
+	}
+	raw := []byte(n.Value)
+	if !api.ValidJSON(raw) {
+		var v value
+		err := n.Decode(&v)
+		if f, is := v.(float64); err != nil || is && (math.IsInf(f, 0) || math.IsNaN(f)) {
+			return fmt.Errorf("line %d: JSON has no value %.40s", n.Line, n.Value)
+		}
+		raw, _ = json.Marshal(v) // it is a finite scalar
+	}
+	c.out = append(c.out, raw...)
+	return nil
+}
+
+func appendString(out []byte, s string) []byte {
+	raw, _ := api.Marshal(s) // every string can be encoded
+	return append(out, raw...)
+}

@@ -1,0 +1,131 @@
+package schema
+
+import (
+	"encoding/json"
+	"slices"
+	"strings"
+
+	"github.com/santhosh-tekuri/jsonschema/v6"
+)
+
+// subschema is one schema within a file, in the terms of draft 2020-12 whichever draft it was written in.
+type subschema struct {
+	// Schema has the bounds and annotations. The subschemas in it are not used; those are in edges.
+	*jsonschema.Schema
+	edges []edge
+
+	asserts  []string // the keywords in it that can refuse a value
+	kinds    kinds    // the JSON types that its own keywords admit
+	values   *valueSet
+	format   string // only formatNamed knows whether it is checked
+	pattern  *pattern
+	height   int  // of the subschemas that apply to the same value; negative while they are walked
+	isChoice bool // it is an alternative of anyOf or oneOf
+}
+
+// edge leads to a subschema.
+type edge struct {
+	keyword string
+	name    string   // of a property, or the source of pattern
+	pattern *pattern // for patternProperties
+	to      *subschema
+}
+
+// inPlace reports whether the subschema applies to the same value as its parent.
+func (e edge) inPlace() bool {
+	return slices.Contains([]string{"$ref", "allOf", "anyOf", "oneOf", "not", "if", "then", "else", "dependentSchemas"},
+		e.keyword)
+}
+
+// The subschemas that admit everything and nothing.
+var (
+	anything = &subschema{Schema: &jsonschema.Schema{Bool: new(true)}, kinds: anyKind}
+	nothing  = &subschema{Schema: &jsonschema.Schema{Bool: new(false)}, asserts: []string{"false"}}
+)
+
+// under returns the edges of these keywords.
+func (s *subschema) under(keywords ...string) (edges []edge) {
+	for _, e := range s.edges {
+		if slices.Contains(keywords, e.keyword) {
+			edges = append(edges, e)
+		}
+	}
+	return edges
+}
+
+// child returns the subschema of a keyword that has one, or nil.
+func (s *subschema) child(keyword string) *subschema {
+	if edges := s.under(keyword); len(edges) > 0 {
+		return edges[0].to
+	}
+	return nil
+}
+
+// resolved returns the subschema that s stands for, if it only refers to another.
+func (s *subschema) resolved() *subschema {
+	for len(s.asserts) == 1 && len(s.edges) == 1 && slices.Contains([]string{"$ref", "allOf", "anyOf", "oneOf"},
+		s.edges[0].keyword) {
+		s = s.edges[0].to
+	}
+	return s
+}
+
+func (s *subschema) isAnything() bool { return len(s.resolved().asserts) == 0 }
+
+func (s *subschema) isNothing() bool { return s.resolved().kinds == 0 }
+
+// tags returns the properties that have one of a few values, by which alternatives are told apart.
+func (s *subschema) tags() (tags []edge) {
+	for _, e := range s.under("properties") {
+		if e.to = e.to.resolved(); e.to.values != nil && e.to.kinds != 0 {
+			tags = append(tags, e)
+		}
+	}
+	slices.SortStableFunc(tags, func(a, b edge) int { return len(a.to.values.list) - len(b.to.values.list) })
+	return tags
+}
+
+// location returns the place in the file.
+func (s *subschema) location() string {
+	_, fragment, _ := strings.Cut(s.Location, "#")
+	return shorten(strings.Join(append([]string{"#"}, tokensOf(fragment)...), "/"), 200)
+}
+
+// valueSet is the values of enum or const.
+type valueSet struct {
+	list []value
+	keys map[string]bool // see appendKey
+}
+
+func (set *valueSet) add(v value) {
+	if set.keys == nil {
+		set.keys = map[string]bool{}
+	}
+	if key := keyOf(v); !set.keys[key] {
+		set.keys[key], set.list = true, append(set.list, v)
+	}
+}
+
+func (set *valueSet) kinds() (k kinds) {
+	for _, v := range set.list {
+		k |= kindOf(v)
+	}
+	return k
+}
+
+// String lists the first few values.
+func (set *valueSet) String() string {
+	const most = 8
+	var shown []string
+	for _, v := range set.list[:min(len(set.list), most)] {
+		var text strings.Builder
+		e := json.NewEncoder(&text)
+		e.SetEscapeHTML(false)
+		e.Encode(v) // it was decoded from JSON
+		shown = append(shown, shorten(strings.TrimSpace(text.String()), 40))
+	}
+	if len(set.list) > most {
+		shown = append(shown, "…")
+	}
+	return strings.Join(shown, ", ")
+}

@@ -1,0 +1,178 @@
+package schema
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/quorate/quorate/internal/base/english"
+)
+
+const (
+	maxFileDepth = 64
+	// maxCompileWork bounds what the library does with a file, in the units of meter.go. It cannot be interrupted, so
+	// survey estimates that beforehand.
+	maxCompileWork = 130_000_000
+)
+
+// survey walks a decoded file without knowing which objects are schemas. It finds what the library would take too long
+// for, and what it would misread.
+type survey struct {
+	work       int64
+	schemas    int               // objects and booleans that may be schemas
+	inData     int               // those that only a $ref can make schemas
+	resources  map[string]string // the key of the object with each $id
+	refs       map[string]bool
+	largest    map[string]int64 // the most work for a value under each name
+	oldDraft   bool             // a $schema names a draft that has no $defs
+	tuples     bool             // items is an array, as up to draft 2019-09
+	anchors    map[string]int   // how often each $dynamicAnchor occurs
+	repeatedID []object
+}
+
+// notSchemas are the keywords whose values the library does not look into.
+var notSchemas = []string{"const", "default", "examples", "example"}
+
+// mapsOfSchemas are the keywords whose fields are not keywords.
+var mapsOfSchemas = []string{
+	"properties", "patternProperties", "$defs", "definitions", "dependentSchemas", "dependencies", "dependentRequired",
+}
+
+// plainRef matches the references whose targets the library knows as schemas.
+var plainRef = regexp.MustCompile(`^[^#]*(#[^/%]*|#(/(\$defs|definitions|properties)/[^/%]+|/(all|any|one)Of/(0|[1-9]\d*)` +
+	`|/items|/additionalProperties)+)?$`)
+
+func surveyOf(doc value) (*survey, error) {
+	s := &survey{
+		resources: map[string]string{}, refs: map[string]bool{}, largest: map[string]int64{}, anchors: map[string]int{},
+	}
+	s.walk(doc, "", place{})
+	n, resources := int64(s.schemas), int64(len(s.resources))
+	for ref := range s.refs {
+		// For a target where it expects no schema, it copies its index of the file, and checks the target.
+		if !plainRef.MatchString(ref) || s.oldDraft && strings.Contains(ref, "/$defs/") {
+			n = int64(s.schemas + s.inData)
+			s.work += 100*n + 500*resources + s.workOfTarget(ref)
+		}
+	}
+	s.work += 3*n*n/2 + 20*n*resources // it searches lists of both
+	if s.work > maxCompileWork {
+		return nil, fmt.Errorf("it is too complex to compile quickly, with %s; "+
+			"put what is repeated into $defs, and refer to it with $ref", english.GroupedCount(s.schemas, "subschema"))
+	}
+	// TypeBox repeats a named type with its $id wherever it is used.
+	for _, o := range s.repeatedID {
+		delete(o, "$id")
+	}
+	return s, nil
+}
+
+func (s *survey) workOfTarget(ref string) int64 {
+	_, pointer, _ := strings.Cut(ref, "#")
+	if tokens := tokensOf(pointer); len(tokens) > 0 {
+		return s.largest[tokens[len(tokens)-1]]
+	}
+	return 0
+}
+
+// place is where a value is in the file.
+type place struct {
+	depth, pointer int  // its levels, and the length of its JSON Pointer
+	isMap          bool // see mapsOfSchemas
+	isData         bool // see notSchemas; only a $ref makes it a schema
+}
+
+// walk returns the work that the value causes if it is a schema.
+func (s *survey) walk(v value, name string, at place) (work int64) {
+	own := int64(150)
+	inner := place{depth: at.depth + 1, isData: at.isData}
+	switch v := v.(type) {
+	case bool:
+		if name != "additionalProperties" {
+			own = s.noteSchema(at)
+		}
+	case string:
+		own += 40 * int64(len(v))
+	case []value:
+		s.tuples = s.tuples || name == "items" && !at.isData
+		for i, item := range v {
+			inner.pointer = at.pointer + 6
+			w := s.walk(item, strconv.Itoa(i), inner)
+			// The library proves these lists unique. Its hash of arrays and objects has many collisions.
+			if k := kindOf(item); k&(kindArray|kindObject) != 0 && !isListOfSchemas(name) {
+				w *= int64(len(v))
+				own += w
+			}
+			work += w
+		}
+	case object:
+		if own = s.noteSchema(at); !at.isMap {
+			s.noteKeywords(v, at)
+		}
+		for _, field := range sortedKeys(v) {
+			inner.pointer = at.pointer + 1 + 3*len(field)
+			inner.isMap = !at.isMap && slices.Contains(mapsOfSchemas, field)
+			inner.isData = at.isData || !at.isMap && slices.Contains(notSchemas, field)
+			work += s.walk(v[field], field, inner)
+		}
+	case nil:
+	default:
+		own = 2000 + workOfNumber(v)
+	}
+	if !at.isData {
+		s.work += own
+	}
+	s.largest[name] = max(s.largest[name], work+own)
+	return work + own
+}
+
+func isListOfSchemas(keyword string) bool {
+	return slices.Contains([]string{"allOf", "anyOf", "oneOf", "prefixItems", "items", "examples"}, keyword)
+}
+
+func (s *survey) noteSchema(at place) (work int64) {
+	if at.isMap {
+		return 1000
+	}
+	if at.isData {
+		s.inData++
+	} else {
+		s.schemas++
+	}
+	return int64(14_000 + 400*at.depth + (20+at.depth)*at.pointer)
+}
+
+func (s *survey) noteKeywords(o object, at place) {
+	for _, keyword := range []string{"$ref", "$dynamicRef", "$recursiveRef"} {
+		if ref, is := o[keyword].(string); is {
+			s.refs[ref] = true
+		}
+	}
+	if anchor, is := o["$dynamicAnchor"].(string); is {
+		s.anchors[anchor]++
+	}
+	if draft, is := o["$schema"].(string); is && strings.Contains(draft, "draft-0") {
+		s.oldDraft = true
+	}
+	id, is := o["$id"].(string)
+	if !is {
+		if id, is = o["id"].(string); is && s.oldDraft {
+			s.resources[id] = ""
+		}
+		return
+	}
+	if s.work > maxCompileWork {
+		return
+	}
+	key := keyOf(o)
+	s.work += 30 * int64(len(key))
+	if first, known := s.resources[id]; !known {
+		s.resources[id] = key
+	} else if first == key && !at.isData {
+		s.repeatedID = append(s.repeatedID, o)
+	} else { // it is relative, and may be another resource
+		s.resources[fmt.Sprint(len(s.resources), " ", id)] = key
+	}
+}

@@ -1,0 +1,190 @@
+package schema
+
+import (
+	"fmt"
+	"runtime"
+	"strings"
+	"testing"
+
+	"github.com/quorate/quorate/api"
+)
+
+const order = `{"type":"object","required":["id","placed","lines"],"additionalProperties":false,"properties":{
+	"id":{"type":"string","format":"uuid"},"placed":{"type":"string","format":"date-time"},
+	"note":{"anyOf":[{"type":"string"},{"type":"null"}]},
+	"lines":{"type":"array","items":{"type":"object","required":["sku","count","price"],"properties":{
+		"sku":{"type":"string","pattern":"^[A-Z]{3}-\\d+$"},"name":{"type":"string","maxLength":200},
+		"count":{"type":"integer","minimum":1},"price":{"type":"number","minimum":0}}}}}}`
+
+func orderOf(lines int) string {
+	return `{"id":"123e4567-e89b-42d3-a456-426614174000","placed":"2027-01-01T10:00:00Z","note":null,"lines":[` +
+		numbered(`{"sku":"ABC-%d","name":"A teapot of blue china","count":2,"price":19.99}`, lines) + `]}`
+}
+
+func filled(item string) string { return "[" + repeated(item, api.MaxEventData/(len(item)+1)-1) + "]" }
+
+func nestedIn(levels int, inner string) string {
+	return strings.Repeat("[", levels) + inner + strings.Repeat("]", levels)
+}
+
+// collisions returns distinct arrays that have the same hash in the library.
+func collisions(n int) string {
+	items := make([]string, n)
+	for i := range items {
+		items[i] = "[" + strings.TrimSuffix(strings.NewReplacer("0", "1,", "1", "-1,").Replace(fmt.Sprintf("%015b", i)), ",") + "]"
+	}
+	return strings.Join(items, ",")
+}
+
+type worstCase struct{ name, file, data, rule string }
+
+// worstCases are events that would take the library alone seconds or gigabytes, and large ones that must fit.
+func worstCases() []worstCase {
+	const self = `{"$ref":"#/$defs/a"}`
+	many := func(schema string) string { return fileOf(`{"allOf":[` + repeated(schema, 1000) + `]}`) }
+	text, fields := `"`+strings.Repeat("a", 1_000_000)+`"`, "{"+numbered(`"%x":1`, 100_000)+"}"
+	return []worstCase{
+		{"an order of 1 MB", fileOf(order), orderOf(13_500), ""},
+		{"base64 of 1 MB", fileOf(`{"pattern":"^$|^(?:[0-9a-zA-Z+/]{4})*(?:[0-9a-zA-Z+/]{2}==|[0-9a-zA-Z+/]{3}=)?$"}`), text, ""},
+		{"50,000 numbers", fileOf(`{"items":{"type":"number","minimum":0}}`), "[" + numbered("%d.25", 50_000) + "]", ""},
+		{"colliding items", fileOf(`{"uniqueItems":true}`), "[" + collisions(15_000) + "]", ""},
+		{"recursive alternatives", withDefs(`"a":{"anyOf":[` + repeated(`{"type":"array","items":`+self+`}`, 2) + `]}`),
+			nestedIn(40, "1"), "cost"},
+		{"wrong items", fileOf(`{"items":{"type":"string"}}`), filled("1"), "cost"},
+		{"fewer wrong items", fileOf(`{"items":{"type":"string"}}`), "[" + repeated("1", 200_000) + "]", "type"},
+		{"items that break several rules", fileOf(`{"items":{"minLength":2,"maxLength":0,"pattern":"b"}}`),
+			"[" + repeated(`"a"`, 150_000) + "]", "minLength"},
+		{"deep wrong items", withDefs(`"a":{"type":"array","items":` + self + `}`),
+			nestedIn(120, repeated("1", 15_000)), "type"},
+		{"missing fields", fileOf(`{"items":{"required":[` + numbered(`"f%d"`, 1000) + `]}}`), filled("{}"), "cost"},
+		{"some missing fields", fileOf(`{"contains":{"required":[` + numbered(`"f%d"`, 1000) + `]}}`),
+			"[" + repeated("{}", 5000) + "]", "cost"},
+		{"small objects", fileOf(`{"type":"array"}`), filled(`{"a":1}`), "cost"},
+		{"empty objects", fileOf(`{"type":"array"}`), filled(`{}`), "cost"},
+		{"escapes", fileOf(`{"type":"array"}`), filled(`"\n"`), "cost"},
+		{"large exponents", fileOf(`{"items":{"multipleOf":7e-399,"minimum":1e-399}}`), filled("7e399"), "cost"},
+		{"long fractions", fileOf(`{"items":{"not":{"multipleOf":0.` + strings.Repeat("3", 390) + `1}}}`),
+			filled("0." + strings.Repeat("71", 195)), "cost"},
+		{"floating pattern", fileOf(`{"pattern":"[a-z]{1,1000}!"}`), text, "cost"},
+		{"lookarounds", fileOf(`{"pattern":"(?=.*(?<=b.*))!"}`), text, "cost"},
+		{"letters", fileOf(`{"pattern":"\\p{L}{1,1000}!"}`), `"` + strings.Repeat("ж", 400_000) + `"`, "cost"},
+		{"a text many times", many(`{"maxLength":2000000}`), text, "cost"},
+		{"a text against constants", many(`{"const":"b"}`), text, "cost"},
+		{"fields many times", many(`{"minProperties":1}`), fields, "cost"},
+		{"long names many times", many(`{"minProperties":1}`), `{` + text + `:1}`, "cost"},
+		{"fields that break several rules", fileOf(`{"additionalProperties":{"minLength":2,"maxLength":0,"pattern":"b"}}`),
+			"{" + numbered(`"%x":"a"`, 65_000) + "}", "minLength"},
+		{"objects of wrong fields", fileOf(`{"additionalProperties":{"additionalProperties":{"minLength":2,"maxLength":0}}}`),
+			"{" + numbered(`"%x":{`+numbered(`"%x":"a"`, 32)+`}`, 2000) + "}", "minLength"},
+		{"unevaluated fields", fileOf(`{"unevaluatedProperties":false,"allOf":[` + repeated(`{"type":"string"}`, 1000) + `]}`),
+			fields, "cost"},
+		{"patterns of fields", fileOf(`{"patternProperties":{` + numbered(`"^x%d":{"type":"null"}`, 500) + `}}`), fields, "cost"},
+		{"large enum", fileOf(`{"items":{"enum":[` + numbered("%d", 20_000) + `]}}`), "[" + repeated("19999", 100_000) + "]", ""},
+	}
+}
+
+func TestWorstCases(t *testing.T) {
+	for _, c := range worstCases() {
+		f := mustCompile(t, c.file)
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		got, _, _ := strings.Cut(verdict(f, "E", c.data), ":")
+		runtime.ReadMemStats(&after)
+		// Much of what is allocated is garbage at once.
+		if used := (after.TotalAlloc - before.TotalAlloc) >> 20; got != c.rule || used > 100 {
+			t.Errorf("%s: %q, want %q; it has allocated %d MiB", c.name, got, c.rule, used)
+		}
+	}
+}
+
+// worstFiles returns the files of each kind, by a number that makes them larger.
+func worstFiles() map[string]func(n int) string {
+	long := strings.Repeat("k", 1000)
+	return map[string]func(n int) string{
+		"fields":  func(n int) string { return fileOf(`{"properties":{` + numbered(`"%05d":{"type":"string"}`, n) + `}}`) },
+		"unknown": func(n int) string { return fileOf(`{` + numbered(`"%d":1`, n) + `}`) },
+		"models": func(n int) string {
+			return `{"properties":{` + numbered(`"E%[1]d":{"$ref":"#/$defs/E%[1]d"}`, n) + `},"$defs":{` +
+				numbered(`"E%d":`+order, n) + `}}`
+		},
+		"ids": func(n int) string { return fileOf(`{"anyOf":[` + numbered(`{"$id":"urn:x:%d"}`, n) + `]}`) },
+		"hidden definitions": func(n int) string {
+			return `{"properties":{` + numbered(`"E%[1]d":{"$ref":"#/default/%[1]d"}`, n) + `},"default":{` +
+				numbered(`"%d":{"allOf":[{},{},{}]}`, n) + `}}`
+		},
+		"deep": func(n int) string {
+			return fileOf(strings.Repeat(`{"items":`, 58) + `{"anyOf":[` + repeated(`{"type":"null"}`, n) + `]}` + strings.Repeat("}", 58))
+		},
+		"long names": func(n int) string {
+			return fileOf(strings.Repeat(`{"properties":{"`+long+`":`, 25) + `{"anyOf":[` + repeated(`{}`, n) + `]}` +
+				strings.Repeat("}}", 25))
+		},
+		"collisions": func(n int) string {
+			return `{"$schema":"http://json-schema.org/draft-04/schema#","properties":{"E":{"enum":[` + collisions(n) + `]}}}`
+		},
+		"enum": func(n int) string {
+			return `{"$schema":"http://json-schema.org/draft-04/schema#","properties":{"E":{"enum":[` + numbered("%de-390", n) + `]}}}`
+		},
+		"repetitions": func(n int) string { return fileOf(`{"anyOf":[` + numbered(`{"pattern":"%d.{1,1000}"}`, n) + `]}`) },
+		"letters":     func(n int) string { return fileOf(`{"pattern":"(?i)` + strings.Repeat(`[\\pL\\pN]`, n) + `"}`) },
+		"folding":     func(n int) string { return fileOf(`{"pattern":"(?i)` + strings.Repeat(`[B-\\u{1e900}]`, n) + `"}`) },
+		"groups":      func(n int) string { return fileOf(`{"pattern":"` + strings.Repeat(`(a|b\\s)(?=c)`, n) + `"}`) },
+	}
+}
+
+// largest returns the largest file of a kind that compiles, to within a quarter.
+func largest(t testing.TB, file func(int) string) (n int) {
+	for next := 1; next < 1<<20; next += 1 + next/4 {
+		if _, err := Compile([]byte(file(next))); err != nil {
+			if text := err.Description; !strings.Contains(text, "too complex") && !strings.Contains(text, "too large") &&
+				!err.Is(api.ErrTooLarge) {
+				t.Fatal(err)
+			}
+			return n
+		}
+		n = next
+	}
+	t.Fatal("there is no limit")
+	return 0
+}
+
+func TestFilesHaveLimits(t *testing.T) {
+	files := worstFiles()
+	mustCompile(t, files["models"](300))
+	for name, n := range map[string]int{
+		"fields": 8000, "models": 600, "ids": 3000, "hidden definitions": 1500, "deep": 5000, "long names": 200,
+		"collisions": 500, "repetitions": 200, "letters": 500, "folding": 50, "groups": 5000,
+	} {
+		if _, err := Compile([]byte(files[name](n))); err == nil || !strings.Contains(err.Description, " too ") {
+			t.Errorf("%s, %d of them: %v", name, n, err)
+		}
+	}
+}
+
+func BenchmarkWorstCases(b *testing.B) {
+	for _, c := range append(worstCases(), worstCase{name: "an order of 600 bytes", file: fileOf(order), data: orderOf(7)}) {
+		b.Run(c.name, func(b *testing.B) {
+			f, data := mustCompile(b, c.file), []byte(c.data)
+			var checker Checker
+			b.ReportAllocs()
+			for b.Loop() {
+				checker.Check(f, "E", data, false)
+			}
+			b.ReportMetric(float64(checker.work)/float64(b.N), "work/op")
+		})
+	}
+}
+
+func BenchmarkWorstFiles(b *testing.B) {
+	for name, file := range worstFiles() {
+		b.Run(name, func(b *testing.B) {
+			n := largest(b, file)
+			raw := []byte(file(n))
+			b.ReportAllocs()
+			for b.Loop() {
+				Compile(raw)
+			}
+			b.ReportMetric(float64(n), "n")
+		})
+	}
+}
