@@ -18,6 +18,7 @@ type workload struct {
 	node          int  // node of the first connection; later connections use the next nodes
 	first, stores int  // the first store, and the number of stores
 	size          int
+	payload       []byte // if it is nil, a text of size bytes
 	half          bool   // also measure latency at half of the highest rate that was reached
 	during        func() // if set, measure while this runs instead of for a fixed time
 }
@@ -90,7 +91,10 @@ func (w workload) connect(s system) (conns []client, err error) {
 func (w workload) run(
 	ctx context.Context, s system, conns []client, length time.Duration, rate float64,
 ) (m measured, err error) {
-	payload := payloadOf(w.size)
+	payload := w.payload
+	if payload == nil {
+		payload = payloadOf(w.size)
+	}
 	var failed atomic.Int64
 	var lastErr atomic.Pointer[error]
 	var counting atomic.Bool

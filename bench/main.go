@@ -140,6 +140,7 @@ func run(ctx context.Context, c config) error {
 			"what users cost, HTTP, a view, a feed, many stores (idle cost, failover, restart), a big store")
 	default:
 		b.users(ctx)
+		b.schemas(ctx)
 		b.http(ctx)
 		b.clients(ctx)
 		b.view(ctx)

@@ -17,13 +17,13 @@ const (
 	userSlice   = time.Second // length of each measurement
 )
 
-// userRows are the rows about the cost of clients logging in as users.
-type userRows struct{ rate, time *result }
+// pairRows are the rows about what a feature adds to the cost of appends.
+type pairRows struct{ rate, time *result }
 
-func newUserRows() userRows {
+func newUserRows() pairRows {
 	note := fmt.Sprintf("256 bytes, one store; a cluster that requires users, and names them in the events, "+
 		"beside one without users; medians of %d pairs", userPairs)
-	return userRows{
+	return pairRows{
 		rate: newResult(topicAppends, fmt.Sprintf("%d clients as users: their appends/s", userClients),
 			"times those without users").goal(goal{AtLeast: 0.9}).note(note),
 		time: newResult(topicAppends, fmt.Sprintf("%d clients as users: the nodes' processor time for an append",
@@ -48,16 +48,21 @@ func newIdentity() (i identity, err error) {
 // users measures what authenticating clients as users costs.
 func (b *bench) users(ctx context.Context) {
 	rows := newUserRows()
+	b.pair(ctx, rows, func() error { return b.usersOf(ctx, rows) })
+}
+
+// pair adds the rows that measure fills, if they are wanted.
+func (b *bench) pair(ctx context.Context, rows pairRows, measure func() error) {
 	if ctx.Err() != nil || !b.wanted(rows.rate, rows.time) || b.late(rows.rate, rows.time) {
 		return
 	}
-	if err := b.usersOf(ctx, rows); err != nil {
+	if err := measure(); err != nil {
 		fail(ctx, &quorate{title: nameQuorate}, err, rows.rate, rows.time)
 	}
 	b.add(ctx, rows.rate, rows.time)
 }
 
-func (b *bench) usersOf(ctx context.Context, rows userRows) error {
+func (b *bench) usersOf(ctx context.Context, rows pairRows) error {
 	boss, err := newIdentity()
 	if err != nil {
 		return err
@@ -78,14 +83,21 @@ func (b *bench) usersOf(ctx context.Context, rows userRows) error {
 	if err := guarded.addWriter(ctx); err != nil {
 		return err
 	}
+	return b.alternate(rows, func(which int, scratch *result) (float64, error) {
+		return load(ctx, []*quorate{open, guarded}[which], scratch,
+			workload{clients: userClients, stores: 1, size: 256}, userSlice)
+	})
+}
+
+// alternate measures pairs of runs: 0 is without the feature, and 1 with it.
+func (b *bench) alternate(rows pairRows, run func(which int, scratch *result) (rate float64, _ error)) error {
 	b.progress("%s: %d pairs", rows.rate.Name, userPairs)
 	for pair := range userPairs + 1 {
-		var rate, cpu [2]float64 // without users, with users
+		var rate, cpu [2]float64
 		for i := range 2 {
 			which := (pair + i) % 2
 			scratch := newResult("", "", "")
-			v, err := load(ctx, []*quorate{open, guarded}[which], scratch,
-				workload{clients: userClients, stores: 1, size: 256}, userSlice)
+			v, err := run(which, scratch)
 			if err != nil {
 				return err
 			}

@@ -301,7 +301,9 @@ func (x *Schemas) readVersions(
 			res.Schemas = append(res.Schemas, record)
 		}
 	}
-	if !r.History && len(res.Schemas) == 0 {
+	if len(res.Schemas) == 0 && r.Version == nil && res.Next == nil {
+		return errNoSchema(r.Name)
+	} else if !r.History && len(res.Schemas) == 0 {
 		return api.ErrConfigNotFound.With("schema %s has no version %d; quorate schema history lists them",
 			r.Name, *r.Version)
 	}

@@ -21,7 +21,7 @@ import (
 
 type schemaCheckCmd struct {
 	clientFlags
-	Store string `arg:"" help:"A store, or a pattern such as 'tenant-*'."`
+	Store string `arg:"" pattern:"" help:"A store, or a pattern in quotes, such as 'tenant-*'."`
 	File  string `arg:"" help:"The schema's file, as for schema put."`
 	Quiet bool   `help:"Show no progress."`
 }
@@ -80,9 +80,6 @@ func (r *schemaReport) add(store string, e *api.Event) {
 }
 
 func (c *schemaCheckCmd) Run(e *env) error {
-	if err := api.CheckPattern(c.Store); err != nil {
-		return usagef("%s", err.Description)
-	}
 	file, _, err := readSchema(e, c.File)
 	if err != nil {
 		return err
