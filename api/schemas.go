@@ -157,7 +157,8 @@ type SchemaViolation struct {
 	Version uint64 `json:"version"` // the schema's version
 	Event   int    `json:"event"`   // the event's place in the append, from 0
 	Type    string `json:"type"`    // the event's type
-	// Path points into the event's data, as in /lines/0/price. A name that may be data, such as the key of a map, is shown as *.
+	// Path points into the event's data, as in /lines/0/price. A name that may be data, such as the key of a map, is
+	// shown as *.
 	Path string `json:"path"`
 	// Rule is the keyword that the value breaks, such as "minimum". It is "json" for data that is not unambiguous JSON,
 	// and "cost" for data that takes too long to check.

@@ -74,7 +74,8 @@ type SchemaUser struct {
 // SchemaUserOf returns the user with these grants.
 func SchemaUserOf(name string, grants []api.Grant) SchemaUser {
 	u := SchemaUser{
-		Name: name, Provisions: allowing(grants, api.Subject{Store: api.ConfigStore, Class: api.ClassWrite, Verb: "put"}),
+		Name: name, Provisions: allowing(grants,
+			api.Subject{Store: api.ConfigStore, Class: api.ClassWrite, Verb: "put"}),
 	}
 	for _, g := range grants {
 		if u.Sees = append(u.Sees, g.Stores...); !g.Role.OfStores() {

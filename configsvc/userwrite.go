@@ -184,7 +184,8 @@ func checkVersion(what string, actual int64, expected *int64) *api.Error {
 		*expected == api.ExpectExists && actual != api.ExpectNoStream {
 		return nil
 	}
-	e := api.ErrWrongVersion.With("%s is at version %d, not %d; -1 means that it does not exist", what, actual, *expected)
+	e := api.ErrWrongVersion.With("%s is at version %d, not %d; -1 means that it does not exist", what, actual,
+		*expected)
 	e.ActualVersion = &actual
 	return e
 }

@@ -19,11 +19,12 @@ type schemaOrder[Q api.WriteRequest] struct {
 	By      configsvc.SchemaUser `json:"by"`
 }
 
-// decodeSchemaOrder returns a write that the config store's leader carries out with do. complete checks the request, and
-// returns its expected version.
+// decodeSchemaOrder returns a write that the config store's leader carries out with do. complete checks the request,
+// and returns its expected version.
 func decodeSchemaOrder[Q api.WriteRequest](
 	co *configurator, r *request, complete func(*Q) (**int64, *api.Error),
-	do func(*configsvc.Schemas, context.Context, string, configsvc.SchemaUser, Q) (*api.SchemaResponse, uint64, *api.Error),
+	do func(*configsvc.Schemas, context.Context, string, configsvc.SchemaUser, Q) (
+		*api.SchemaResponse, uint64, *api.Error),
 ) (*write, *api.Error) {
 	var o schemaOrder[Q]
 	var err *api.Error

@@ -67,7 +67,8 @@ func readSchema(e *env, path string) (*schema.File, json.RawMessage, error) {
 	if len(text) > maxSchemaText {
 		err = fmt.Errorf("it has more than %d MiB; is it the right file?", maxSchemaText>>20)
 	} else if err == nil {
-		raw, err = schema.FromText(text, slices.Contains([]string{".yaml", ".yml"}, strings.ToLower(filepath.Ext(path))))
+		raw, err = schema.FromText(text, slices.Contains([]string{".yaml", ".yml"},
+			strings.ToLower(filepath.Ext(path))))
 	}
 	if err != nil {
 		return nil, nil, fmt.Errorf("%s: %w", path, err)
@@ -92,7 +93,8 @@ func (c *schemaPutCmd) Run(e *env) error {
 	}
 	return c.with(e, func(ctx context.Context, cl *client.Client) error {
 		res, err := cl.PutSchema(ctx, c.Name, api.SchemaPutRequest{
-			Stores: c.Store, Schema: raw, Warn: c.Warn, Force: c.Force, Plan: c.Plan, ExpectedVersion: c.ExpectedVersion,
+			Stores: c.Store, Schema: raw, Warn: c.Warn, Force: c.Force, Plan: c.Plan,
+			ExpectedVersion: c.ExpectedVersion,
 		})
 		if err != nil {
 			return err
@@ -113,7 +115,8 @@ func (c *schemaPutCmd) Run(e *env) error {
 			}
 			fmt.Fprintf(w, "schema %s %s version %d, with %s, for %s\n", res.Name, state, res.Version,
 				english.Count(res.Types, "event type"), strings.Join(res.Stores, ", "))
-			fmt.Fprintf(w, "appends that do not fit are %s; event types that it does not describe %s\n", misfits, others)
+			fmt.Fprintf(w, "appends that do not fit are %s; event types that it does not describe %s\n", misfits,
+				others)
 			printBreaks(w, res)
 		})
 	})
@@ -147,7 +150,8 @@ func (c *schemaDeleteCmd) Run(e *env) error {
 		return usagef("%s", err.Description)
 	}
 	return c.with(e, func(ctx context.Context, cl *client.Client) error {
-		res, err := cl.DeleteSchema(ctx, c.Name, api.SchemaDeleteRequest{Force: c.Force, ExpectedVersion: c.ExpectedVersion})
+		res, err := cl.DeleteSchema(ctx, c.Name,
+			api.SchemaDeleteRequest{Force: c.Force, ExpectedVersion: c.ExpectedVersion})
 		if err != nil {
 			return err
 		}
@@ -171,7 +175,8 @@ func (c *schemaGetCmd) Run(e *env) error {
 		return usagef("name a schema, or give --store")
 	}
 	return c.with(e, func(ctx context.Context, cl *client.Client) error {
-		found, err := cl.Schemas(ctx, api.SchemasRequest{Name: c.Name, Store: c.Store, Version: c.Version, Types: c.Types})
+		found, err := cl.Schemas(ctx, api.SchemasRequest{Name: c.Name, Store: c.Store, Version: c.Version,
+			Types: c.Types})
 		switch {
 		case err != nil:
 			return err

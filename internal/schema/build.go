@@ -56,6 +56,9 @@ func (b *builder) file(compiled *jsonschema.Schema) (*File, error) {
 	}
 	f := &File{types: map[string][]*subschema{}, fields: map[string]bool{}}
 	for _, s := range b.all {
+		if not := s.child("not"); not != nil && not.isAnything() { // so tools write false, and people retire a type
+			s.kinds = 0
+		}
 		s.mergeLiterals()
 		for _, e := range s.edges {
 			if e.keyword == "properties" {
@@ -174,7 +177,11 @@ func (b *builder) fillEdges(s *subschema) {
 		case []*jsonschema.Schema:
 			add("prefixItems", "", v...)
 		case bool:
-			s.edges = append(s.edges, edge{keyword: keyword, to: map[bool]*subschema{true: anything, false: nothing}[v]})
+			to := nothing
+			if v {
+				to = anything
+			}
+			s.edges = append(s.edges, edge{keyword: keyword, to: to})
 		}
 	}
 	if s.RecursiveRef != nil || s.DynamicRef != nil && b.anchors[s.DynamicRef.Anchor] > 1 {
@@ -264,7 +271,10 @@ func (s *subschema) mergeLiterals() {
 	}
 	for _, e := range choices {
 		if e.keyword != choices[0].keyword || e.to.values == nil || len(e.to.values.list) > 1 ||
-			slices.ContainsFunc(e.to.asserts, func(k string) bool { return k != "type" && k != "const" && k != "enum" }) {
+			slices.ContainsFunc(e.to.asserts, func(k string) bool {
+				return k != "type" && k != "const" &&
+					k != "enum"
+			}) {
 			return
 		}
 		for _, v := range e.to.values.list {

@@ -102,7 +102,8 @@ func TestViolations(t *testing.T) {
 
 func TestFormats(t *testing.T) {
 	for name, cases := range map[string]map[string]bool{
-		"date": {"2028-02-29": true, "2027-02-29": false, "0000-01-01": false, "2027-1-01": false, "2027-01-011": false},
+		"date": {"2028-02-29": true, "2027-02-29": false, "0000-01-01": false, "2027-1-01": false,
+			"2027-01-011": false},
 		"date-time": {
 			"2027-01-01T10:00:00Z": true, "2027-01-01t10:00:00.123456789123z": true, "2027-01-01T10:00:00+05:30": true,
 			"2027-01-01T10:00:00": false, "2027-01-01 10:00:00Z": false, "2027-01-01T1:00:00.0Z": false,
@@ -127,7 +128,8 @@ func TestFormats(t *testing.T) {
 }
 
 func TestTheTopOfAFile(t *testing.T) {
-	const unknown, binary = "additionalProperties: the schema does not have this event type", "json: the data must be JSON"
+	const unknown, binary = "additionalProperties: the schema does not allow this event type",
+		"json: the data must be JSON"
 	const a = `"properties":{"A":{"type":"integer"},"Blob":{"description":"any bytes"}}`
 	for _, c := range []struct {
 		file, typ, data, want string
@@ -148,6 +150,7 @@ func TestTheTopOfAFile(t *testing.T) {
 			want: "type: the data must be an object"},
 		{file: `{"additionalProperties":{"type":"object"}}`, typ: "X", data: "x", isBinary: true, want: binary},
 		{file: `{"additionalProperties":{"type":"object"}}`, typ: "X", data: `{}`},
+		{file: `{"properties":{"Retired":{"type":"object","not":{}}}}`, typ: "Retired", data: `{}`, want: unknown},
 		{file: `{"properties":{"Retired":false}}`, typ: "Retired", data: `{}`, want: unknown},
 	} {
 		f, got := mustCompile(t, c.file), ""

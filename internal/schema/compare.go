@@ -92,9 +92,17 @@ func (c *comparison) try(p pair, at spot) bool {
 // value compares all that applies to a value. Readers rely on its JSON types.
 func (c *comparison) value(p pair, at spot) {
 	if was, is := widen(c.kinds.of(p.old)), widen(c.kinds.of(p.next)); was != is && at.depth > 0 && was != 0 {
-		c.add(at, "changes from %s to %s", was, is)
+		c.changes(at, was, is)
 	} else if was != 0 || p.exact {
 		c.part(p, at)
+	}
+}
+
+func (c *comparison) changes(at spot, was, is kinds) {
+	if is == 0 {
+		c.add(at, "is no longer allowed")
+	} else {
+		c.add(at, "changes from %s to %s", was, is)
 	}
 }
 
@@ -119,7 +127,7 @@ func (c *comparison) part(p pair, at spot) {
 	// An enum may have gained a type, and the top of a file is always an object.
 	if was, is := old.kinds, next.kinds; at.depth > 0 && old.values == nil && next.values == nil &&
 		(c.kinds.of(old)&^is != 0 || p.exact && was != is) {
-		c.add(at, "changes from %s to %s", was, is)
+		c.changes(at, was, is)
 		return
 	}
 	c.values(p, at)
@@ -254,14 +262,14 @@ func setOf(names []string) map[string]bool {
 func (c *comparison) lists(p pair, at spot, exact bool, keywords ...string) {
 	was, is := p.old.under(keywords...), p.next.under(keywords...)
 	if !slices.EqualFunc(was, is, func(a, b edge) bool { return a.name == b.name }) {
-		c.add(at, "changes %s", keywords[0])
+		c.add(at, "has a change under %s", keywords[0])
 		return
 	}
 	for i := range was {
 		if next := (pair{was[i].to, is[i].to, exact}); !exact {
 			c.part(next, at)
 		} else if !c.try(next, spot{typ: at.typ, path: at.path, depth: at.depth + 1}) {
-			c.add(at, "changes %s", keywords[0])
+			c.add(at, "has a change under %s", keywords[0])
 			return
 		}
 	}

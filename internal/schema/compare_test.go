@@ -40,14 +40,16 @@ func TestCompare(t *testing.T) {
 		{`{"multipleOf":0.01}`, `{"multipleOf":0.1}`, "E: the data gets a stricter multipleOf"},
 		{`{"pattern":"^a"}`, `{}`, "E: the data has another pattern"},
 		{`{"format":"date"}`, `{}`, "E: the data changes its format from date to none"},
+		{a, `{"not":{}}`, "E: the data is no longer allowed"},
+		{`{"not":{}}`, a, ""},
 		{`{"format":"uri"}`, `{}`, ""},
-		{`{"not":{"maximum":1}}`, `{"not":{"maximum":2}}`, "E: the data changes not"},
+		{`{"not":{"maximum":1}}`, `{"not":{"maximum":2}}`, "E: the data has a change under not"},
 		{`{"not":{"maximum":1}}`, `{"not":{"maximum":1,"title":"T"}}`, ""},
 		{`{"anyOf":[` + circle + `,{"type":"null"}]}`, `{"anyOf":[{"type":"null"},` + square + `,` + circle + `]}`, ""},
 		{`{"oneOf":[` + circle + `,` + square + `]}`, `{"oneOf":[` + circle + `,` + squareR + `]}`, ""},
 		{`{"oneOf":[` + circle + `,` + squareR + `]}`, `{"oneOf":[` + square + `,` + circle + `]}`, "E: /r is removed"},
-		{`{"oneOf":[` + circle + `,` + square + `]}`, `{"oneOf":[` + circle + `,` + circle + `]}`, "E: the data changes oneOf"},
-		{`{"oneOf":[{"maximum":1},{"minimum":2}]}`, `{"oneOf":[{"maximum":2},{"minimum":2}]}`, "E: the data changes oneOf"},
+		{`{"oneOf":[` + circle + `,` + square + `]}`, `{"oneOf":[` + circle + `,` + circle + `]}`, "E: the data has a change under oneOf"},
+		{`{"oneOf":[{"maximum":1},{"minimum":2}]}`, `{"oneOf":[{"maximum":2},{"minimum":2}]}`, "E: the data has a change under oneOf"},
 		{`{"anyOf":[` + circle + `,` + square + `]}`, `{"anyOf":[` + circle + `,` + square + `,{"type":"object"}]}`,
 			"E: the data gets an alternative of anyOf that readers cannot tell from an earlier one"},
 		{`{"allOf":[` + a + `,{"minProperties":1}]}`,
@@ -82,7 +84,8 @@ func TestChange(t *testing.T) {
 	}
 	table := NewTable().With(record("shop", "tenant-* orders", "object")).With(record("trial", "tenant-7", "array")).
 		With(record("draft", "drafts", "object?"))
-	if a, b, c := table.Of("tenant-7"), table.Of("tenant-70"), table.Of("config"); a.Name != "trial" || b.Name != "shop" || c != nil {
+	if a, b, c := table.Of("tenant-7"), table.Of("tenant-70"), table.Of("config"); a.Name != "trial" ||
+		b.Name != "shop" || c != nil {
 		t.Errorf("%v, %v, %v", a, b, c)
 	}
 	for _, c := range [][4]string{
@@ -106,7 +109,8 @@ func TestChange(t *testing.T) {
 			t.Errorf("%q: %v", c, err)
 		}
 		breaks, forced := table.Change(next, c[0], true)
-		if overlaps := strings.Contains(c[3], "overlaps"); (forced != nil) != overlaps || (breaks != nil) != (err != nil && !overlaps) {
+		if overlaps := strings.Contains(c[3], "overlaps"); (forced != nil) != overlaps ||
+			(breaks != nil) != (err != nil && !overlaps) {
 			t.Errorf("%q, forced: %q, %v", c, breaks, forced)
 		}
 	}

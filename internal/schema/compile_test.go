@@ -141,7 +141,7 @@ func TestFromText(t *testing.T) {
 }
 
 func TestDescribe(t *testing.T) {
-	f := mustCompile(t, `{"properties":{"Placed":{"$ref":"#/$defs/placed","description":"An order."},"Blob":{}},"$defs":{
+	f := mustCompile(t, `{"properties":{"Placed":{"$ref":"#/$defs/placed","description":"An order."},"Blob":{"deprecated":true}},"$defs":{
 		"placed":{"type":"object","required":["at"],"properties":{
 			"at":{"anyOf":[{"type":"string","format":"date"},{"type":"null"}],"description":"The day."},
 			"parts":{"type":"array","items":{"$ref":"#/$defs/placed"}},
@@ -151,11 +151,13 @@ func TestDescribe(t *testing.T) {
 	for _, e := range f.Describe() {
 		got = append(got, strings.TrimSpace(e.Name+": "+e.Kind+" "+e.Description))
 		for _, field := range e.Fields {
-			got = append(got, strings.TrimSpace(fmt.Sprintln(field.Path+":", field.Kind, field.Required, field.Description)))
+			got = append(got, strings.TrimSpace(fmt.Sprintln(field.Path+":", field.Kind, field.Required,
+				field.Description)))
 		}
 	}
 	if want := []string{
-		"Blob: anything", "Placed: object An order.", "at: string (date) or null true The day.", "parts: array false",
+		"Blob: anything Deprecated.", "Placed: object An order.", "at: string (date) or null true The day.",
+		"parts: array false",
 		"parts[]: object false", "prices: object false", "prices.*: number false", `state: string ("open", "paid") false`,
 	}; !slices.Equal(got, want) {
 		t.Errorf("%q, want %q", got, want)

@@ -81,6 +81,9 @@ func descriptionOf(parts []part) (text string) {
 	for _, p := range parts {
 		text = cmp.Or(text, p.Description)
 	}
+	if slices.ContainsFunc(parts, func(p part) bool { return p.Deprecated }) {
+		text = strings.TrimSpace("Deprecated. " + text)
+	}
 	return shorten(text, maxDescription)
 }
 

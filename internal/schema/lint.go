@@ -70,11 +70,13 @@ func (l *lint) keywords(s *subschema, raw object) (asserts []string) {
 			l.more++
 		case !isAssertion:
 			keyword = shorten(keyword, 40)
-			l.add(s, "has the unknown keyword %q, which is ignored%s", keyword, shell.DidYouMean(keyword, knownKeywords))
+			l.add(s, "has the unknown keyword %q, which is ignored%s", keyword,
+				shell.DidYouMean(keyword, knownKeywords))
 		case s.DraftVersion < 2019 && s.Ref != nil && keyword != "$ref":
 			l.add(s, "has %s beside $ref, where draft %d ignores it; put the two into allOf", keyword, s.DraftVersion)
 		case s.DraftVersion < since:
-			l.add(s, "has %s, which its draft ignores; set $schema to draft 2020-12, with prefixItems for tuples", keyword)
+			l.add(s, "has %s, which its draft ignores; set $schema to draft 2020-12, with prefixItems for tuples",
+				keyword)
 		case keyword == "additionalItems" && !isTuple:
 			l.add(s, "has additionalItems, which is ignored unless items is a list")
 		case (keyword == "then" || keyword == "else") && !hasIf:

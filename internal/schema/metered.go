@@ -26,7 +26,8 @@ type metered struct {
 
 func newMetered(root *subschema) *metered {
 	m := &metered{
-		copies: map[*subschema]*jsonschema.Schema{}, sources: map[string]*subschema{}, matchers: map[*pattern]*matcher{},
+		copies: map[*subschema]*jsonschema.Schema{}, sources: map[string]*subschema{},
+		matchers: map[*pattern]*matcher{},
 	}
 	m.root = m.copyOf(root)
 	return m

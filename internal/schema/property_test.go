@@ -37,7 +37,8 @@ func (d dice) value(depth int) value {
 		}
 		return fields
 	}
-	return pick[value](d, nil, true, "", "a", "ab", json.Number("0"), json.Number("1"), json.Number("2.0"), json.Number("1.5"))
+	return pick[value](d, nil, true, "", "a", "ab", json.Number("0"), json.Number("1"), json.Number("2.0"),
+		json.Number("1.5"))
 }
 
 func (d dice) schema(depth int) value {
@@ -67,7 +68,8 @@ func (d dice) addKeyword(s object, depth int) {
 		s["required"] = []value{d.name()}
 	case 6:
 		maps.Copy(s, pick(d, object{"uniqueItems": true}, object{"pattern": "^a"}, object{"multipleOf": 1 + d.IntN(2)},
-			object{"dependentRequired": object{d.name(): []value{d.name()}}}, object{"type": []value{"null", "object"}}))
+			object{"dependentRequired": object{d.name(): []value{d.name()}}},
+			object{"type": []value{"null", "object"}}))
 	case 7:
 		s["$ref"] = pick(d, "#/$defs/a", "#/$defs/b")
 	case 8, 9, 10:

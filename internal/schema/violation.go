@@ -83,8 +83,13 @@ func (m *metered) chooseAlternative(own fault) fault {
 // violation words the error. The first token of its location is the event's type.
 func (f fault) violation(file *File, data value) *Violation {
 	_, isFalse := f.ErrorKind.(*kind.FalseSchema)
+	if f.guards() != nil && f.source.kinds == 0 && f.others == nil {
+		f.ValidationError, isFalse = &jsonschema.ValidationError{
+			InstanceLocation: f.InstanceLocation, ErrorKind: &kind.FalseSchema{},
+		}, true
+	}
 	if n := len(f.InstanceLocation); n == 0 || n == 1 && isFalse {
-		return &Violation{Rule: ruleUnknown, Message: "the schema does not have this event type"}
+		return &Violation{Rule: ruleUnknown, Message: "the schema does not allow this event type"}
 	}
 	var path []step
 	for _, token := range f.InstanceLocation[1:] {

@@ -31,7 +31,8 @@ func nestedIn(levels int, inner string) string {
 func collisions(n int) string {
 	items := make([]string, n)
 	for i := range items {
-		items[i] = "[" + strings.TrimSuffix(strings.NewReplacer("0", "1,", "1", "-1,").Replace(fmt.Sprintf("%015b", i)), ",") + "]"
+		items[i] = "[" + strings.TrimSuffix(strings.NewReplacer("0", "1,", "1", "-1,").Replace(fmt.Sprintf("%015b", i)),
+			",") + "]"
 	}
 	return strings.Join(items, ",")
 }
@@ -136,7 +137,8 @@ func worstFiles() map[string]func(n int) string {
 func largest(t testing.TB, file func(int) string) (n int) {
 	for next := 1; next < 1<<20; next += 1 + next/4 {
 		if _, err := Compile([]byte(file(next))); err != nil {
-			if text := err.Description; !strings.Contains(text, "too complex") && !strings.Contains(text, "too large") &&
+			if text := err.Description; !strings.Contains(text, "too complex") &&
+				!strings.Contains(text, "too large") &&
 				!err.Is(api.ErrTooLarge) {
 				t.Fatal(err)
 			}
@@ -162,7 +164,8 @@ func TestFilesHaveLimits(t *testing.T) {
 }
 
 func BenchmarkWorstCases(b *testing.B) {
-	for _, c := range append(worstCases(), worstCase{name: "an order of 600 bytes", file: fileOf(order), data: orderOf(7)}) {
+	for _, c := range append(worstCases(), worstCase{name: "an order of 600 bytes", file: fileOf(order),
+		data: orderOf(7)}) {
 		b.Run(c.name, func(b *testing.B) {
 			f, data := mustCompile(b, c.file), []byte(c.data)
 			var checker Checker

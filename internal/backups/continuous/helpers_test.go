@@ -63,7 +63,7 @@ func (s *site) round(p *Process) {
 // fulls gives each store that has changed a full backup.
 func (s *site) fulls(p *Process) {
 	s.round(p)
-	p.FullEvery = 0
+	p.FullEvery = -time.Second // the time of a pack may be some milliseconds after its point
 	s.round(p)
 	p.FullEvery = s.FullEvery
 }

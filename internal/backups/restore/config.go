@@ -194,7 +194,8 @@ func (c *Cluster) restoreSchemas(ctx context.Context) error {
 			continue
 		}
 		r.Force = true // the schema of one store need not be compatible with that of its pattern
-		_, err := within(ctx, c.Timeout, func(ctx context.Context, r api.SchemaPutRequest) (*api.SchemaResponse, error) {
+		_, err := within(ctx, c.Timeout, func(ctx context.Context, r api.SchemaPutRequest) (*api.SchemaResponse,
+			error) {
 			return c.Client.PutSchema(ctx, name, r)
 		}, r)
 		if refusal, _ := errors.AsType[*api.Error](err); refusal != nil && !refusal.Retryable() {

@@ -46,6 +46,9 @@ func withName(path string, parameters url.Values) (string, *api.Error) {
 	if !given {
 		return path, nil
 	}
+	if path == root+"config.read.schemas" { // it is a field of this request
+		return path, nil
+	}
 	delete(parameters, nameParameter)
 	path = strings.TrimSuffix(path, "."+nameElsewhere)
 	s, err := api.Subjects{}.Parse(api.Subjects{}.Of(strings.TrimPrefix(path, root)))

@@ -354,7 +354,11 @@ func TestANameAsAParameter(t *testing.T) {
 	}
 	for verb, m := range messages {
 		for f := range fieldsOf(m.request) {
-			if strings.EqualFold(f.name, nameParameter) && strings.Contains(verb, ".read.") {
+			if !strings.EqualFold(f.name, nameParameter) || !strings.Contains(verb, ".read.") {
+				continue
+			}
+			parameters := url.Values{nameParameter: {"a"}}
+			if withName(root+verb, parameters); !parameters.Has(nameParameter) {
 				t.Errorf("a field of %s cannot be given as a parameter", verb)
 			}
 		}

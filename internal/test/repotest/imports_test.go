@@ -59,7 +59,8 @@ var arrows = map[string]struct {
 	"stores/usage": {[]string{"api", "stores/heads"},
 		"selects a page from rows; learns of the cluster through functions"},
 	"stores/replica": {
-		[]string{"stores/scrub", "stores/fsm", "raftnode", "raftnode/wal", "api", "internal/base/timing", "internal/schema"},
+		[]string{"stores/scrub", "stores/fsm", "raftnode", "raftnode/wal", "api", "internal/base/timing",
+			"internal/schema"},
 		"joins group and state machine, and knows no other store; wal for the group's id",
 	},
 	"stores/delivery": {[]string{"stores/replica", "stores/fsm", "raftnode", "api", "internal/base/timing"},

@@ -24,6 +24,8 @@ func TestEveryFormOfAnAppendIsChecked(t *testing.T) {
 	e2e.Lead(t, c, cl, "shop", c.Nodes[0].Name)
 	at.Gets(200, "config.write.schema_put.s", `{"stores":["sh*"],"schema":`+shopSchema+`}`, `"created":true`)
 
+	at.Gets(200, "config.read.schemas?name=s", "", "In cents.")
+
 	const good, bad = `{"type":"Placed","data":{"total":1}}`, `{"type":"Placed","data":{"total":"secret"}}`
 	const cloud = `{"specversion":"1.0","id":"1","source":"/s","type":"Placed","data":{"total":"secret"}}`
 	forms := []struct {
@@ -43,7 +45,8 @@ func TestEveryFormOfAnAppendIsChecked(t *testing.T) {
 		_, err := e2e.Request[api.AppendResponse](t, nc, "es.shop.write."+f.subject, f.body,
 			strings.Split(strings.Join(f.headers, ": "), ": ")...)
 		want := api.SchemaViolation{Schema: "s", Event: f.event, Type: "Placed", Path: "/total", Rule: "type"}
-		if !errors.Is(err, api.ErrSchemaViolation) || *err.Violation != want || strings.Contains(err.Error(), "secret") {
+		if !errors.Is(err, api.ErrSchemaViolation) || *err.Violation != want ||
+			strings.Contains(err.Error(), "secret") {
 			t.Errorf("%s: %+v", f.body, err)
 		}
 		at.With(f.headers...).Gets(400, "shop.write."+f.subject, f.body, "schema_violation", `"path":"/total"`)
@@ -69,7 +72,8 @@ func TestEveryFormOfAnAppendIsChecked(t *testing.T) {
 func TestSchemaCommands(t *testing.T) {
 	t.Parallel()
 	g, fresh := e2e.StartGuarded(t, 1), e2e.StartGuarded(t, 1)
-	sh := e2e.NewReaderShell(t, "NATS_URL="+g.Nodes[0].URL(), "NATS_CREDS="+e2e.CredsOf(t, g.Boss), "SCHEMA="+shopSchema,
+	sh := e2e.NewReaderShell(t, "NATS_URL="+g.Nodes[0].URL(), "NATS_CREDS="+e2e.CredsOf(t, g.Boss),
+		"SCHEMA="+shopSchema,
 		"FRESH=--server="+fresh.Nodes[0].URL()+" --creds="+e2e.CredsOf(t, fresh.Boss))
 	sh.Paste(`echo "$SCHEMA" > v0.json; sed 's/integer/string/' v0.json > text.json
 		printf 'properties:\r\n  Placed: {type: object, requierd: [total]}\r\n' > open.yaml
@@ -79,7 +83,7 @@ func TestSchemaCommands(t *testing.T) {
 		quorate auth add stranger --role admin --store other`)
 
 	sh.PasteSaying(`! quorate schema check 't-*' v0.json | tr -s ' '`, "Placed 2 t-b 2 /total must be an integer",
-		"Old 1 t-b 4 the schema does not have", "Checked 5 events in 2 stores; misfits: 3.")
+		"Old 1 t-b 4 the schema does not allow", "Checked 5 events in 2 stores; misfits: 3.")
 	sh.PasteSaying(`quorate schema check 't-*' open.yaml`, "did you mean required?", "without naming them: Old (1)")
 	sh.PasteSaying(`! quorate schema check 'tenant-*' v0.json; ! quorate --creds signup.creds schema check t-a v0.json`,
 		"nothing was checked", "it is unknown whether all events fit")
@@ -87,7 +91,8 @@ func TestSchemaCommands(t *testing.T) {
 	sh.PasteSaying(`quorate schema put shop v0.json --store 't-*' --plan; ! quorate schema get shop
 		! quorate schema put shop v0.json; ! quorate --creds a.creds schema put shop v0.json --store t-a
 		! quorate --creds signup.creds schema put shop v0.json --store '*'`,
-		"would be at version 0", "there is no schema shop", "needs stores", "needs the role provisioner", "may not change schema shop")
+		"would be at version 0", "there is no schema shop", "needs stores", "needs the role provisioner",
+		"may not change schema shop")
 	sh.PasteSaying(`quorate --creds signup.creds schema put shop - --store 't-*' < v0.json
 		quorate schema get shop | quorate schema put shop -; ! quorate schema put shop text.json
 		! quorate schema put shop v0.json --expected-version none; ! quorate schema put all v0.json --store '*'`,
@@ -97,7 +102,8 @@ func TestSchemaCommands(t *testing.T) {
 		quorate schema put trial text.json --store t-b,t-c --force
 		quorate append t-b o Placed '{"total":"3"}'; ! quorate append t-a o Placed '{"total":"3"}'
 		! quorate schema delete trial`,
-		"no store matches t-c yet", "forced: in t-b, which moves from schema shop to trial", "from schema trial to shop")
+		"no store matches t-c yet", "forced: in t-b, which moves from schema shop to trial",
+		"from schema trial to shop")
 
 	// Users see the schemas of their own stores only.
 	sh.PasteSaying(`quorate --creds a.creds schema get --store t-a --types; ! quorate --creds a.creds schema get trial

@@ -196,7 +196,8 @@ func TestASchemaReachesSleepersAndAbsentNodes(t *testing.T) {
 		refuses := func(cl *client.Client, store string, n int) {
 			t.Helper()
 			if _, err := cl.Store(store).Append(e2e.Patiently(t), "s",
-				[]api.NewEvent{{Type: "N", Data: fmt.Append(nil, n)}}, api.ExpectAny); !errors.Is(err, api.ErrSchemaViolation) {
+				[]api.NewEvent{{Type: "N", Data: fmt.Append(nil, n)}}, api.ExpectAny); !errors.Is(err,
+				api.ErrSchemaViolation) {
 				t.Errorf("%s with %d: %v", store, n, err)
 			}
 		}
