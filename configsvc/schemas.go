@@ -121,7 +121,7 @@ func (x *Schemas) Put(
 	}
 	switch {
 	case r.Stores == nil && old == nil:
-		return nil, 0, api.ErrBadRequest.With("schema %s is new, so it needs stores (--store), as in orders or tenant-*",
+		return nil, 0, api.ErrBadRequest.With("schema %s is new, so it needs stores (--store), such as tenant-*",
 			name)
 	case r.Stores == nil:
 		next.Stores = old.Stores

@@ -42,8 +42,8 @@ func (s *writer) misfit(a *Append, work *schema.Checker) *api.Error {
 		return nil
 	}
 	if _, decided := s.batcher.progress(); decided < earlier {
-		refused = api.ErrRateLimited.With("the schema of store %s has just changed, and earlier appends are under way; "+
-			"nothing was written; ask again to learn whether this one fits", s.Name())
+		refused = api.ErrRateLimited.With("the schema of store %s has just changed, and earlier appends are "+
+			"under way; nothing was written; ask again to learn whether this one fits", s.Name())
 		refused.RetryAfterMS = 10
 	}
 	return refused
