@@ -140,7 +140,7 @@ func (f *FSM) commit(m *memtable, st state) (err error) {
 	if err := d.runs.Compact(tx, len(m.events), f.bounds, f.hook); err != nil {
 		return err
 	}
-	if err := m.write(tx, &d.runs.Manifest); err != nil {
+	if err := m.write(tx, &d.runs.Manifest, f.cfg.MayPack); err != nil {
 		return err
 	}
 	if err := f.hook("written"); err != nil {
@@ -160,16 +160,13 @@ func (f *FSM) commit(m *memtable, st state) (err error) {
 
 // write puts the memtable into the transaction: events and names at the ends of their buckets, and one run
 // per tree.
-func (m *memtable) write(tx *bolt.Tx, manifest *runs.Manifest) error {
-	events, names := tx.Bucket(bucketEvents), tx.Bucket(bucketNames)
-	events.FillPercent, names.FillPercent = 1, 1 // keys are only appended in ascending order, so fill the pages
-	var key [8]byte
-	for i, rec := range m.events {
-		binary.BigEndian.PutUint64(key[:], m.base.position+1+uint64(i))
-		if err := events.Put(key[:], rec); err != nil {
-			return err
-		}
+func (m *memtable) write(tx *bolt.Tx, manifest *runs.Manifest, mayPack func() bool) error {
+	if err := m.writeEvents(tx, mayPack); err != nil {
+		return err
 	}
+	names := tx.Bucket(bucketNames)
+	names.FillPercent = 1
+	var key [8]byte
 	for i, name := range m.names {
 		binary.BigEndian.PutUint64(key[:], m.base.streams+1+uint64(i))
 		if err := names.Put(key[:], seal(key[:], append(make([]byte, 0, len(name)+4), name...))); err != nil {
@@ -187,6 +184,27 @@ func (m *memtable) write(tx *bolt.Tx, manifest *runs.Manifest) error {
 		return err
 	}
 	return m.writeKeys(tx)
+}
+
+func (m *memtable) writeEvents(tx *bolt.Tx, mayPack func() bool) (err error) {
+	events, p := tx.Bucket(bucketEvents), packer{tx: tx}
+	events.FillPercent = 1 // keys are only appended in ascending order, so fill the pages
+	isLarge := func(rec []byte) bool { return len(rec) >= packFrom }
+	packs := slices.ContainsFunc(m.events, isLarge) && (mayPack == nil || mayPack())
+	var key [8]byte
+	for i, rec := range m.events {
+		position := m.base.position + 1 + uint64(i)
+		if packs && isLarge(rec) {
+			if rec, err = p.pack(position, rec); err != nil {
+				return err
+			}
+		}
+		binary.BigEndian.PutUint64(key[:], position)
+		if err := events.Put(key[:], rec); err != nil {
+			return err
+		}
+	}
+	return p.finish()
 }
 
 func (m *memtable) writeIDs(add func(key, value []byte) error) (int, error) {

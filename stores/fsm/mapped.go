@@ -113,10 +113,14 @@ type disk struct {
 	events, names, keys *bolt.Bucket
 	st                  state
 	runs                runs.Set
+	packed              unpacker
 }
 
 func openDisk(tx *bolt.Tx) (*disk, error) {
 	d := &disk{tx: tx, events: tx.Bucket(bucketEvents), names: tx.Bucket(bucketNames), keys: tx.Bucket(bucketKeys)}
+	if bodies := tx.Bucket(bucketBodies); bodies != nil {
+		d.packed.cursor = bodies.Cursor()
+	}
 	if err := d.st.read(tx); err != nil {
 		return nil, err
 	}
@@ -144,6 +148,12 @@ func hash64(s string) uint64 {
 
 // record returns the record of the event at the position.
 func (d *disk) record(position uint64) ([]byte, error) {
+	value, err := d.stored(position)
+	return d.packed.recordOf(position, value), err
+}
+
+// stored returns the record, or the reference that stands for it.
+func (d *disk) stored(position uint64) ([]byte, error) {
 	var key [8]byte
 	binary.BigEndian.PutUint64(key[:], position)
 	if v := d.events.Get(key[:]); v != nil {

@@ -32,6 +32,9 @@ const diskFormat = 5
 // events.
 const extendedFormat = 6
 
+// packedFormat is that of a file with packed records; see bodies.go.
+const packedFormat = 7
+
 // ErrFormat is the ErrDamaged for a file that is intact but has a format that this program does not know.
 var ErrFormat = fmt.Errorf("%w: unknown disk format", ErrDamaged)
 
@@ -75,8 +78,14 @@ func (s *state) read(tx *bolt.Tx) error {
 }
 
 func (s *state) write(tx *bolt.Tx) error {
-	if s.kinds >= KindExtended {
-		if err := tx.Bucket(bucketMeta).Put(keyFormat, u64(extendedFormat)); err != nil {
+	format := uint64(diskFormat)
+	if tx.Bucket(bucketBodies) != nil {
+		format = packedFormat
+	} else if s.kinds >= KindExtended {
+		format = extendedFormat
+	}
+	if format > diskFormat {
+		if err := tx.Bucket(bucketMeta).Put(keyFormat, u64(format)); err != nil {
 			return err
 		}
 	}
@@ -132,9 +141,11 @@ func create(tx *bolt.Tx, store, incarnation uint64) error {
 // check refuses a file that is not this store's, or of another format.
 func check(tx *bolt.Tx, store, incarnation uint64) error {
 	meta := tx.Bucket(bucketMeta)
-	if got := parseU64(meta.Get(keyFormat)); got != diskFormat && got != extendedFormat {
-		return fmt.Errorf("%w: the file has format %d, this program reads and writes formats %d and %d only; "+
-			"move the file away, and the replica is recopied", ErrFormat, got, diskFormat, extendedFormat)
+	if got := parseU64(meta.Get(keyFormat)); got < diskFormat || got > packedFormat {
+		return fmt.Errorf("%w: the file has format %d, this program reads and writes formats %d to %d only; "+
+			"move the file away, and the replica is recopied", ErrFormat, got, diskFormat, packedFormat)
+	} else if (got == packedFormat) != (tx.Bucket(bucketBodies) != nil) {
+		return fmt.Errorf("%w: format %d does not agree with the bucket %s", ErrDamaged, got, bucketBodies)
 	}
 	for _, name := range buckets {
 		if tx.Bucket(name) == nil {

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -231,6 +232,9 @@ func drawAppend(t *rapid.T) Append {
 			e.JSON, e.Data = false, nil
 		case 2:
 			e.Metadata, e.Tags = []byte(`{"m":1}`), []string{"x", "y"}
+		}
+		if id%5 == 4 { // it is packed
+			e.JSON, e.Data = true, orderOf(rand.New(rand.NewPCG(uint64(id), 0)), packFrom+id%7*500)
 		}
 		e.Type = modelTypes[id%7%len(modelTypes)]
 		if id%3 == 0 {

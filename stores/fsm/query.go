@@ -200,7 +200,7 @@ func (v *readTx) query(q *AllQuery) (page AllPage, err error) {
 	}
 	low = max(low, q.low)
 	way := newPath(low, high, q.Backward)
-	p := pager{limit: q.Limit, maxBytes: q.MaxBytes}
+	p := pager{limit: q.Limit, maxBytes: q.MaxBytes, packed: &v.disk.packed}
 	done, err := v.match(q, &way, &p)
 	page.Events, page.Next, page.End = p.events, begin, done == way.n
 	if done > 0 {

@@ -92,7 +92,7 @@ func (f *FSM) ReadStream(stream string, q StreamQuery) (page StreamPage, err err
 				q.From = page.Snapshot.Version + 1
 			}
 		}
-		p := pager{limit: q.Limit, maxBytes: q.MaxBytes}
+		p := pager{limit: q.Limit, maxBytes: q.MaxBytes, packed: &v.disk.packed}
 		see := v.visibility(q.Now, func(*record) (string, error) { return stream, nil })
 		see.since, see.query = q.Since, q.Query
 		first := s.first
@@ -260,7 +260,7 @@ func (v *readTx) readAll(q *AllQuery) (page AllPage, err error) {
 	}
 	st := v.st
 	page = AllPage{LastPosition: st.position, Erasures: st.gone.Erasures, Applied: st.applied}
-	p := pager{limit: q.Limit, maxBytes: q.MaxBytes}
+	p := pager{limit: q.Limit, maxBytes: q.MaxBytes, packed: &v.disk.packed}
 	name := v.names()
 	see := v.visibility(q.Now, name)
 	see.since, see.query, see.streams = q.Since, q.Query, q.Streams
@@ -351,7 +351,7 @@ func (v *readTx) each(from uint64, fn func(position uint64, value []byte) (more 
 			if parseU64(k) != position {
 				return fmt.Errorf("%w: events: wanted position %d, found %d", ErrDamaged, position, parseU64(k))
 			}
-			if more, err := fn(position, value); err != nil || !more {
+			if more, err := fn(position, v.disk.packed.recordOf(position, value)); err != nil || !more {
 				return err
 			}
 			position++
@@ -427,8 +427,9 @@ type pager struct {
 	limit, maxBytes int
 	events          []api.Event
 	bytes           int
-	more            bool   // an event did not fit into the page
-	memory          []byte // holds copies of the records; events point into it
+	more            bool      // an event did not fit into the page
+	packed          *unpacker // a record that it has unpacked needs no copy
+	memory          []byte    // holds copies of the records; events point into it
 }
 
 // Sizes of the chunks that a pager allocates. The first is small, for a page of one event.
@@ -439,6 +440,9 @@ const (
 
 // own copies a record, which may be in bbolt's memory, into the page's memory. The copy is never overwritten.
 func (p *pager) own(value []byte) []byte {
+	if last := p.packed.last; len(last) > 0 && len(value) > 0 && &last[0] == &value[0] {
+		return value
+	}
 	if cap(p.memory)-len(p.memory) < len(value) {
 		p.memory = make([]byte, 0, max(len(value), min(lastPiece, max(firstPiece, 2*cap(p.memory)))))
 	}

@@ -48,12 +48,22 @@ func (v *readTx) record(position uint64) ([]byte, error) {
 	return v.disk.record(position)
 }
 
-func (v *readTx) front(position uint64) (front, error) {
-	rec, err := v.record(position)
-	if err != nil {
-		return front{}, err
+// front unpacks no record.
+func (v *readTx) front(position uint64) (_ front, err error) {
+	value := v.upper.record(position)
+	if value == nil {
+		value = v.lower.record(position)
 	}
-	return decodeFront(position, rec)
+	if value == nil {
+		if value, err = v.disk.stored(position); err != nil {
+			return front{}, err
+		}
+	}
+	if ref, ok := referenceOf(position, value); ok {
+		r := newReader(ref.front)
+		return r.readFront(position), nil
+	}
+	return decodeFront(position, value)
 }
 
 // name returns the name of a stream number.

@@ -1,10 +1,10 @@
 package fsm
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"path/filepath"
 	"sync"
 	"testing"
@@ -56,10 +56,10 @@ func scavenge(t testing.TB, f *FSM) (events int, given int64) {
 func bigEvents(stream string, from, n, size int) Append {
 	c := Append{Time: testTime, Stream: stream, Expected: api.ExpectAny}
 	for i := from; i < from+n; i++ {
-		c.Events = append(c.Events, EventRecord{
-			ID: fmt.Sprint(stream, "-", i), Type: "Big", Tags: []string{"big"},
-			Data: bytes.Repeat([]byte{byte(i)}, size),
-		})
+		data := make([]byte, size) // random, so that packing does not shrink it
+		rand.NewChaCha8([32]byte{byte(i)}).Read(data)
+		c.Events = append(c.Events,
+			EventRecord{ID: fmt.Sprint(stream, "-", i), Type: "Big", Tags: []string{"big"}, Data: data})
 	}
 	return c
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-func succeed(t *testing.T, err error) {
+func succeed(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)

@@ -106,7 +106,11 @@ func (f *FSM) Heal(position uint64, item []byte) error {
 		if _, err := checkRecord(position, value); err == nil {
 			return errSound
 		}
-		if len(value) < 4 || !bytes.Equal(value[:4], item[:4]) && !bytes.Equal(value[4:], item[4:]) {
+		// A damaged reference would leave its body behind, where no erasure finds it.
+		stored, _ := d.stored(position)
+		if _, isPacked := referenceOf(position, stored); !isPacked && len(stored) != len(item) &&
+			d.packed.cursor != nil ||
+			len(value) < 4 || !bytes.Equal(value[:4], item[:4]) && !bytes.Equal(value[4:], item[4:]) {
 			return fmt.Errorf("event %d: %w", position, errOtherEvent)
 		}
 		return nil

@@ -362,7 +362,7 @@ func (d *disk) verifyTimes() error {
 	cursor := d.events.Cursor()
 	for k, value := cursor.Seek(u64(from)); k != nil; k, value = cursor.Next() {
 		position := parseU64(slices.Clone(k))
-		rec, err := peekRecord(position, value)
+		rec, err := peekRecord(position, d.packed.recordOf(position, value))
 		if err != nil {
 			return err
 		}

@@ -225,6 +225,7 @@ func (d *disk) verify(stop func() error) error {
 		func() error { return d.verifyStreams(heads, stop) },
 		func() error { return (&readTx{st: d.st, disk: d}).verifyGone(heads) },
 		func() error { return d.verifyTerms(stop) },
+		func() error { return d.verifyBodies(stop) },
 		d.verifyTimes, d.verifyKeys, d.verifySeals,
 		func() error { return d.verifyRuns(heads, stop) },
 	} {
@@ -268,7 +269,7 @@ func (d *disk) verifyEvents(stop func() error) ([]head, error) {
 		if parseU64(k) != position {
 			return fmt.Errorf("%w: events: wanted position %d, found %d", ErrDamaged, position, parseU64(k))
 		}
-		rec, front, err := decodeWithFront(position, value)
+		rec, front, err := decodeWithFront(position, d.packed.recordOf(position, value))
 		if err != nil {
 			return err
 		}

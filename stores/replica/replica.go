@@ -220,6 +220,7 @@ func (s *Replica) openMachine() (err error) {
 	s.Machine, err = fsm.Open(fsm.Config{
 		Path: filepath.Join(s.cfg.Dir, StateFile), Store: s.spec.ID, Incarnation: s.spec.Incarnation, Disk: s.self,
 		Logger: s.Log, OnDirty: onDirty, Shared: s.host.Shared, Prior: prior,
+		MayPack:   func() bool { return s.host.CheckUpgraded == nil || s.host.CheckUpgraded("") == nil },
 		OnErasure: s.cfg.OnErasure, OnApplied: s.cfg.OnApplied,
 		OnFatal: func(err error) {
 			if errors.Is(err, fsm.ErrDamaged) {

@@ -1,10 +1,18 @@
 package e2e
 
 import (
+	"bytes"
+	"encoding/binary"
+	"errors"
 	"io"
 	"os"
+	"path/filepath"
 	"slices"
 
+	"github.com/klauspost/compress/s2"
+	bolt "go.etcd.io/bbolt"
+
+	"github.com/quorate/quorate/internal/base/boltfile"
 	"github.com/quorate/quorate/internal/base/disk"
 )
 
@@ -30,4 +38,69 @@ func WithoutHoles(path string) (all []byte, _ error) {
 		}
 		at = end
 	}
+}
+
+// Searchable returns the bytes of a node's file. Those of a state file are followed by its packed records, unpacked.
+func Searchable(path string) (all []byte, err error) {
+	for range 20 { // a running node may be writing it
+		if all, err = WithoutHoles(path); err != nil || filepath.Base(path) != "store.db" ||
+			!bytes.Contains(all, []byte("bodies")) {
+			return all, err
+		}
+		var records []byte
+		if records, err = unpack(path); err == nil {
+			return append(all, records...), nil
+		}
+	}
+	return all, err
+}
+
+// unpack reads a copy of the file by the format in stores/fsm/bodies.go, and without that code.
+func unpack(path string) (records []byte, _ error) {
+	const blockSize = 2014
+	copied, err := os.CreateTemp("", "unpack")
+	if err != nil {
+		return nil, err
+	}
+	defer os.Remove(copied.Name())
+	raw, err := os.ReadFile(path)
+	if err == nil {
+		_, err = copied.Write(raw)
+	}
+	if err := errors.Join(err, copied.Close()); err != nil {
+		return nil, err
+	}
+	err = boltfile.Guard(func() error {
+		db, err := bolt.Open(copied.Name(), 0, &bolt.Options{ReadOnly: true})
+		if err != nil {
+			return err
+		}
+		defer db.Close()
+		return db.View(func(tx *bolt.Tx) error {
+			blocks := tx.Bucket([]byte("bodies"))
+			if blocks == nil {
+				return nil
+			}
+			bodies := make([]byte, min(blocks.Sequence(), 1<<30))
+			blocks.ForEach(func(key, block []byte) error {
+				copy(bodies[binary.BigEndian.Uint64(key)*blockSize+uint64(binary.BigEndian.Uint16(block)):], block[2:])
+				return nil
+			})
+			return tx.Bucket([]byte("events")).ForEach(func(_, value []byte) (err error) {
+				if value[4] != 0 {
+					return nil
+				}
+				r := bytes.NewReader(value[5:])
+				offset, _ := binary.ReadUvarint(r)
+				length, _ := binary.ReadUvarint(r)
+				record := bodies[offset:][:length]
+				if size, _ := binary.ReadUvarint(r); size != length {
+					record, err = s2.Decode(nil, record)
+				}
+				records = append(records, record...)
+				return err
+			})
+		})
+	})
+	return records, err
 }

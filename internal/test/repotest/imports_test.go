@@ -132,7 +132,8 @@ var arrows = map[string]struct {
 		"nodes in a user's test; it shows no type of the server"},
 
 	e2eModule: {
-		[]string{"api", "client", "internal/cli", "internal/test/sim", "internal/test/testcluster"},
+		[]string{"api", "client", "internal/cli", "internal/test/sim", "internal/test/testcluster",
+			"internal/base/boltfile"},
 		"helpers of tests that see clusters from outside; cli is what simulated processes run",
 	},
 
@@ -177,8 +178,9 @@ var outside = map[string][]string{
 		"internal/server/httpapi", "internal/server/node", "quoratetest", "internal/cli", "internal/sink/feed",
 		"internal/test/testcluster", e2eModule},
 	"github.com/nats-io/nats-server/v2": {"natsbus/server", "natsbus/hub", "natsbus/farewell", e2eModule},
-	"go.etcd.io/bbolt":                  {"stores/fsm", "stores/fsm/runs", "raftnode/wal", "internal/base/boltfile"},
-	"github.com/hashicorp/raft":         {"raftnode", "raftnode/wal", "raftnode/transport", "stores/fsm"},
+	"go.etcd.io/bbolt": {"stores/fsm", "stores/fsm/runs", "raftnode/wal", "internal/base/boltfile",
+		e2eModule},
+	"github.com/hashicorp/raft": {"raftnode", "raftnode/wal", "raftnode/transport", "stores/fsm"},
 	"github.com/prometheus/client_golang": {"internal/server/dashboard", "internal/sink",
 		"internal/backups/continuous"},
 	"github.com/minio/minio-go/v7":             {"internal/backups/bucket", "internal/test/testbucket"},

@@ -5,7 +5,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"math/rand/v2"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -139,11 +141,25 @@ func (cs *Clients) work(ctx context.Context, who int, random *rand.Rand) {
 
 func (cs *Clients) now() int64 { return time.Since(cs.began).Nanoseconds() }
 
+// LargeJSON returns an object of 1 to 5 KB that depends on the text. A node packs it, and compresses some of them.
+func LargeJSON(text string) []byte {
+	seed := uint64(crc32.ChecksumIEEE([]byte(text)))
+	random, b := rand.New(rand.NewPCG(seed, 0)), []byte(`{"a":"`)
+	filler := strings.Repeat("tea ", 4*random.IntN(2))
+	for size := 1100 + random.IntN(4000); len(b) < size; {
+		b = fmt.Appendf(b, "%x%s", random.Uint64(), filler)
+	}
+	return append(b, `"}`...)
+}
+
 // try sends an append, for the first time or once more, and records what the answer reveals.
 func (cs *Clients) try(nc *nats.Conn, op *Operation, expected int64, known map[string]int64) Outcome {
 	request := api.AppendRequest{
 		ExpectedVersion: &expected,
 		Events:          []api.NewEvent{{ID: op.ID, Type: "Tried", Data: fmt.Appendf(nil, `{"client":%d}`, op.Client)}},
+	}
+	if crc32.ChecksumIEEE([]byte(op.ID))%8 == 0 {
+		request.Events[0].Data = LargeJSON(op.ID)
 	}
 	var res api.AppendResponse
 	retry := op.Outcome == Unknown && op.Refusal != ""

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io/fs"
 	"math/rand/v2"
-	"os"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -96,7 +95,10 @@ func (q *quietStore) erase(ctx context.Context, number string) error {
 	defer cancel()
 	text := fmt.Sprintf("PERSON-%s-%s.", q.Name(), number)
 	_, err := q.Append(ctx, "person-"+number,
-		[]api.NewEvent{{Type: "T", Data: fmt.Appendf(nil, "%q", text)}}, client.Any)
+		[]api.NewEvent{
+			{Type: "T", Data: fmt.Appendf(nil, "%q", text)},
+			{Type: "T", Data: fmt.Appendf(nil, "%q", text), Metadata: testcluster.LargeJSON(text)},
+		}, client.Any)
 	if err == nil {
 		_, err = q.EraseStream(ctx, "person-"+number, api.EraseRequest{})
 	}
@@ -194,7 +196,7 @@ func (x *chaos) checkErased() {
 				if err != nil || d.IsDir() {
 					return err
 				}
-				raw, err := os.ReadFile(path)
+				raw, err := e2e.Searchable(path)
 				for at := bytes.Index(raw, []byte("PERSON-")); at >= 0; at = bytes.Index(raw, []byte("PERSON-")) {
 					if text := raw[at : at+1+bytes.IndexByte(raw[at:], '.')]; erased[string(text)] {
 						return fmt.Errorf("%s has %s", path, text)

@@ -48,13 +48,14 @@ func (x *eraser) must(_ any, err error) {
 }
 
 // person writes the stream WHO_name_, where WHO stands for the argument who. The id, tag, data and metadata
-// also contain WHO.
+// also contain WHO. The event is large enough to be packed.
 func (x *eraser) person(store, who string) {
 	x.t.Helper()
 	s, name := x.cl.Store(store), who+"_name_"
 	object := func(what string) []byte { return fmt.Appendf(nil, `{"a":"%s_%s_"}`, who, what) }
 	x.must(s.Append(x.ctx, name, []api.NewEvent{{
-		ID: who + "_id_", Type: "Joined", Tags: []string{who + "_tag_"}, Data: object("data"), Metadata: object("meta"),
+		ID: who + "_id_", Type: "Joined", Tags: []string{who + "_tag_"}, Metadata: object("meta"),
+		Data: fmt.Appendf(nil, `[%s,%q]`, object("data"), strings.Repeat("tea ", 300)),
 	}}, client.Any))
 	x.must(s.SetStreamMetadata(x.ctx, name, api.StreamMetadataRequest{Custom: object("custom")}))
 	x.must(s.PutSnapshot(x.ctx, name, api.SnapshotPutRequest{Data: object("snapshot")}))
@@ -68,7 +69,7 @@ func (x *eraser) search(who string, nodes ...*testcluster.Node) (found []string)
 		x.must(nil, filepath.WalkDir(n.Data, func(path string, d fs.DirEntry, err error) error {
 			var b []byte
 			if err == nil && !d.IsDir() {
-				b, err = e2e.WithoutHoles(path)
+				b, err = e2e.Searchable(path)
 			}
 			for _, m := range mark.FindAll(b, -1) {
 				found = append(found, fmt.Sprintf("%s%s %s", n.Name, strings.TrimPrefix(path, n.Data), m))

@@ -1,0 +1,238 @@
+package fsm
+
+import (
+	"bytes"
+	"encoding/binary"
+	"fmt"
+
+	"github.com/klauspost/compress/s2"
+	bolt "go.etcd.io/bbolt"
+)
+
+// A large record is packed: it is compressed if that helps, and its body is appended to one long string of bytes, which
+// the bucket bodies holds in blocks. The bucket events has a reference in its place. Packing is each replica's own
+// affair: what disk.record returns is the same everywhere.
+//
+//	reference  the record's CRC32C (4) · 0 (1) · offset · length of the body · length of the record (uvarint each) ·
+//	           the record's front · CRC32C over position and all this (4)
+//	bodies     offset / blockSize (8) → leading zeroes (2) · the bytes up to the trailing zeroes
+//
+// No record has the 0, since streams are numbered from 1. The body is S2 unless the two lengths are equal. The bucket's
+// sequence is the string's length. Bytes that belong to no body are zero, and a block of zeroes is left out.
+var bucketBodies = []byte("bodies")
+
+const (
+	packFrom = 1024 // bytes of a record
+	// blockSize makes two blocks fill a page of 4 KiB, with bbolt's headers and their keys. bbolt puts at least two
+	// values into a page, so values of other sizes waste up to half of it.
+	blockSize = (4096-16)/2 - 16 - 8 - 2
+)
+
+// reference says where a packed record is.
+type reference struct {
+	offset, length, size uint64
+	front                []byte
+}
+
+func isReference(value []byte) bool { return len(value) > 4 && value[4] == 0 }
+
+// referenceOf decodes a value of the bucket events. ok is false for a record, and for a damaged reference.
+func referenceOf(position uint64, value []byte) (ref reference, ok bool) {
+	end := len(value) - 4
+	if !isReference(value) || end < 5 || binary.BigEndian.Uint32(value[end:]) != checksum(position, value[:end]) {
+		return ref, false
+	}
+	r := newReader(value[5:end])
+	ref = reference{r.Uvarint(), r.Uvarint(), r.Uvarint(), r.Rest()}
+	return ref, r.Err() == nil
+}
+
+// packer appends bodies in one transaction.
+type packer struct {
+	tx      *bolt.Tx
+	bodies  *bolt.Bucket // nil until a record is packed
+	end     uint64
+	block   []byte // the last one, after two bytes of room
+	scratch []byte
+}
+
+// pack returns the reference that stands for the record.
+func (p *packer) pack(position uint64, record []byte) (_ []byte, err error) {
+	if p.bodies == nil {
+		if p.bodies, err = p.tx.CreateBucketIfNotExists(bucketBodies); err != nil {
+			return nil, err
+		}
+		p.bodies.FillPercent, p.end = 1, p.bodies.Sequence()
+		p.block = readBlock(p.bodies, p.end/blockSize)
+	}
+	body := record
+	if p.scratch = s2.Encode(p.scratch[:cap(p.scratch)], record); len(p.scratch) < len(record)-len(record)/8 {
+		body = p.scratch
+	}
+	r := newReader(record[4:])
+	r.readFront(position)
+	ref := append(append(make([]byte, 0, 48), record[:4]...), 0)
+	for _, n := range []uint64{p.end, uint64(len(body)), uint64(len(record))} {
+		ref = binary.AppendUvarint(ref, n)
+	}
+	ref = append(ref, record[4:len(record)-len(r.Rest())]...)
+	for len(body) > 0 && err == nil {
+		n := copy(p.block[2+p.end%blockSize:], body)
+		if body, p.end = body[n:], p.end+uint64(n); p.end%blockSize == 0 {
+			err = writeBlock(p.bodies, p.end/blockSize-1, p.block)
+			p.block = make([]byte, 2+blockSize)
+		}
+	}
+	return binary.BigEndian.AppendUint32(ref, checksum(position, ref)), err
+}
+
+func (p *packer) finish() error {
+	if p.bodies == nil {
+		return nil
+	}
+	if err := writeBlock(p.bodies, p.end/blockSize, p.block); err != nil {
+		return err
+	}
+	return p.bodies.SetSequence(p.end)
+}
+
+// readBlock returns a copy of a block with its zeroes, after two bytes of room.
+func readBlock(bodies *bolt.Bucket, number uint64) []byte {
+	block := make([]byte, 2+blockSize)
+	copyFromBlock(block[2:], 0, bodies.Get(u64(number)))
+	return block
+}
+
+// copyFromBlock copies the bytes of a stored block, from the given one on, into zeroes.
+func copyFromBlock(to []byte, from int, stored []byte) {
+	if len(stored) < 2 {
+		return
+	}
+	if zeroes, rest := int(binary.BigEndian.Uint16(stored)), stored[2:]; zeroes <= from {
+		copy(to, rest[min(from-zeroes, len(rest)):])
+	} else {
+		copy(to[min(zeroes-from, len(to)):], rest)
+	}
+}
+
+// writeBlock takes over a block in the form of readBlock.
+func writeBlock(bodies *bolt.Bucket, number uint64, block []byte) error {
+	rest := bytes.TrimLeft(block[2:], "\x00")
+	zeroes := blockSize - len(rest)
+	if rest = bytes.TrimRight(rest, "\x00"); len(rest) == 0 {
+		return nil
+	}
+	binary.BigEndian.PutUint16(block[zeroes:], uint16(zeroes))
+	return bodies.Put(u64(number), block[zeroes:2+zeroes+len(rest)])
+}
+
+// release turns a body into zeroes.
+func (ref *reference) release(tx *bolt.Tx) error {
+	bodies := tx.Bucket(bucketBodies)
+	bodies.FillPercent = 1
+	for at, end := ref.offset, ref.offset+ref.length; at < end; {
+		number, from := at/blockSize, at%blockSize
+		n, block := min(blockSize-from, end-at), readBlock(bodies, number)
+		clear(block[2+from:][:n])
+		if err := bodies.Delete(u64(number)); err != nil { // only pages from which something was deleted are merged
+			return err
+		}
+		if err := writeBlock(bodies, number, block); err != nil {
+			return err
+		}
+		at += n
+	}
+	return nil
+}
+
+// unpacker reads packed records in one transaction.
+type unpacker struct {
+	cursor  *bolt.Cursor // nil if the file has no bodies
+	scratch []byte
+
+	position uint64 // of last; a query reads a record twice
+	last     []byte
+}
+
+// read fills zeroes with the string's bytes from the offset on.
+func (u *unpacker) read(to []byte, offset uint64) {
+	var key [8]byte
+	binary.BigEndian.PutUint64(key[:], offset/blockSize)
+	end := offset + uint64(len(to))
+	for k, stored := u.cursor.Seek(key[:]); k != nil; k, stored = u.cursor.Next() {
+		begin := parseU64(k) * blockSize
+		if begin >= end || begin+blockSize <= offset {
+			return
+		}
+		from := max(begin, offset)
+		copyFromBlock(to[from-offset:min(begin+blockSize, end)-offset], int(from-begin), stored)
+		if begin+blockSize >= end {
+			return
+		}
+	}
+}
+
+// recordOf returns the record that a value of the bucket events stands for. After damage, the result fails its
+// checksum, as a record that is not packed would.
+func (u *unpacker) recordOf(position uint64, value []byte) []byte {
+	if !isReference(value) {
+		return value
+	} else if position == u.position {
+		return u.last
+	}
+	ref, ok := referenceOf(position, value)
+	if !ok || u.cursor == nil {
+		return value
+	}
+	record := make([]byte, ref.size)
+	if ref.length == ref.size {
+		u.read(record, ref.offset)
+	} else {
+		u.scratch = append(u.scratch[:0], make([]byte, ref.length)...)
+		u.read(u.scratch, ref.offset)
+		if n, err := s2.DecodedLen(u.scratch); err == nil && n == len(record) {
+			s2.Decode(record, u.scratch) // the checksum decides
+		}
+	}
+	// What the reference has is known to be sound, and identifies a damaged record.
+	if head := 4 + len(ref.front); !bytes.Equal(record[:4], value[:4]) || !bytes.Equal(record[4:head], ref.front) {
+		record = append(append(record[:0], value[:4]...), ref.front...)
+	}
+	u.position, u.last = position, record
+	return record
+}
+
+// verifyBodies checks that the bodies do not overlap, and that nothing lies between them. An erasure would miss that.
+func (d *disk) verifyBodies(stop func() error) error {
+	bodies := d.tx.Bucket(bucketBodies)
+	if bodies == nil {
+		return nil
+	}
+	nonZero := func(b []byte) int { return len(b) - bytes.Count(b, []byte{0}) }
+	end, stray := uint64(0), 0
+	var body []byte
+	err := d.events.ForEach(func(k, value []byte) error {
+		if ref, ok := referenceOf(parseU64(k), value); ok {
+			if ref.offset < end {
+				return fmt.Errorf("%w: bodies: that of event %d begins at %d, before %d",
+					ErrDamaged, parseU64(k), ref.offset, end)
+			}
+			body, end = append(body[:0], make([]byte, ref.length)...), ref.offset+ref.length
+			d.packed.read(body, ref.offset)
+			stray -= nonZero(body)
+		}
+		return stop()
+	})
+	if err != nil {
+		return err
+	}
+	err = bodies.ForEach(func(_, stored []byte) error {
+		stray += nonZero(stored[min(2, len(stored)):])
+		return stop()
+	})
+	if err == nil && (stray != 0 || end > bodies.Sequence()) {
+		err = fmt.Errorf("%w: bodies: %d bytes belong to no event; the last ends at %d, and the next would begin at %d",
+			ErrDamaged, stray, end, bodies.Sequence())
+	}
+	return err
+}
