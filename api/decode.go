@@ -254,7 +254,8 @@ func (s *scanner) repeatedList(depth int) (repeated string) {
 			switch {
 			case seen && (was || is):
 				repeated = key
-			case key == "data", key == "metadata", key == "custom", key == "appends": // users' JSON, or decoded apart
+			case key == "data", key == "metadata", key == "custom", key == "schema", // users' JSON
+				key == "appends": // it is decoded apart
 				return s.value(deepestJSON)
 			default:
 				repeated = s.repeatedList(depth - 1)

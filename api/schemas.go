@@ -19,6 +19,13 @@ const (
 	MaxSchemaStores = 100       // names and patterns of one schema
 )
 
+// What a schema does with the event types that it does not name.
+const (
+	OthersRefused   = "refused"
+	OthersChecked   = "checked" // it has rules for some or all of them
+	OthersUnchecked = "unchecked"
+)
+
 // CheckSchemaName returns nil if a schema can have the name.
 func CheckSchemaName(name string) *Error {
 	if checkStoreToken(name) != nil {
@@ -70,17 +77,17 @@ type SchemaDeleteRequest struct {
 // SchemaResponse confirms a change of a schema.
 type SchemaResponse struct {
 	Reply
-	Name      string   `json:"name"`                // the schema's name
-	Version   uint64   `json:"version"`             // its version after the request, from 0
-	Stores    []string `json:"stores,omitempty"`    // the names and patterns of its stores
-	Created   bool     `json:"created,omitempty"`   // true if there was no schema of this name
-	Deleted   bool     `json:"deleted,omitempty"`   // true if it was deleted
-	Unchanged bool     `json:"unchanged,omitempty"` // true if it was already as requested
-	Planned   bool     `json:"planned,omitempty"`   // true if the request had Plan
-	Types     int      `json:"types,omitempty"`     // how many event types it names
-	Closed    bool     `json:"closed,omitempty"`    // true if it refuses event types that it does not describe
-	Breaks    []string `json:"breaks,omitempty"`    // the changes that Force has allowed
-	Warnings  []string `json:"warnings,omitempty"`  // the parts of the file that have no effect
+	Name       string   `json:"name"`                  // the schema's name
+	Version    uint64   `json:"version"`               // its version after the request, from 0
+	Stores     []string `json:"stores,omitempty"`      // the names and patterns of its stores
+	Created    bool     `json:"created,omitempty"`     // true if there was no schema of this name
+	Deleted    bool     `json:"deleted,omitempty"`     // true if it was deleted
+	Unchanged  bool     `json:"unchanged,omitempty"`   // true if it was already as requested
+	Planned    bool     `json:"planned,omitempty"`     // true if the request had Plan
+	Types      int      `json:"types,omitempty"`       // how many event types it names
+	OtherTypes string   `json:"other_types,omitempty"` // OthersRefused, OthersChecked or OthersUnchecked
+	Breaks     []string `json:"breaks,omitempty"`      // the changes that Force has allowed
+	Warnings   []string `json:"warnings,omitempty"`    // the parts of the file that have no effect
 }
 
 // SchemasRequest lists the schemas, or asks for one by Name or by Store.
@@ -129,9 +136,9 @@ type SchemaRecord struct {
 	Forced  bool      `json:"forced,omitempty"`  // true if this version needed Force
 	Deleted bool      `json:"deleted,omitempty"` // true if this version deleted the schema
 	// Schema is the file. Lists omit it.
-	Schema json.RawMessage `json:"schema,omitempty"`
-	Types  []EventSchema   `json:"types,omitempty"`  // the event types in name order, if they were asked for
-	Closed bool            `json:"closed,omitempty"` // with Types: true if other event types are refused
+	Schema     json.RawMessage `json:"schema,omitempty"`
+	Types      []EventSchema   `json:"types,omitempty"`       // the event types in name order, if they were asked for
+	OtherTypes string          `json:"other_types,omitempty"` // with Types: OthersRefused, OthersChecked or OthersUnchecked
 }
 
 // EventSchema describes the data of one event type.

@@ -166,9 +166,10 @@ func (im *Importer) append(
 		}
 		im.final[batch[0].Stream] = true
 		return done(nil, len(events), &api.AppendSeveralResponse{})
-	case half > 0 && (final || errors.Is(err, api.ErrEventIDConflict) || errors.Is(err, api.ErrTooLarge)):
+	case half > 0 && (final || errors.Is(err, api.ErrEventIDConflict) || errors.Is(err, api.ErrTooLarge) ||
+		errors.Is(err, api.ErrSchemaViolation)):
 		// One of the streams is hard-deleted, or some events exist from an import that was interrupted or
-		// batched differently, or the store's limits are lower. Try each half separately.
+		// batched differently, or the store's limits are lower, or an event does not fit. Try each half separately.
 		if err := im.append(ctx, events[:half], done); err != nil {
 			return err
 		}

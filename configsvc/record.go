@@ -63,6 +63,7 @@ type projection struct {
 	erasures  erasures
 	followers map[string]*followerRecord // by id; a record never changes
 	schemas   *schema.Table
+	schemasAt uint64 // the position of their last change
 	// requests has the result of each submission and transaction. Like the names of dropped stores, results
 	// are never forgotten: a node that was away for a year may deliver a submission again.
 	requests map[string]Result

@@ -46,7 +46,7 @@ func schemaOf(e *api.Event) (api.SchemaRecord, error) {
 
 func (p *projection) applySchema(e api.Event) error {
 	r, err := schemaOf(&e)
-	p.position, p.schemas = e.Position, p.schemas.With(r)
+	p.position, p.schemasAt, p.schemas = e.Position, e.Position, p.schemas.With(r)
 	return err
 }
 
@@ -54,7 +54,7 @@ func (p *projection) applySchema(e api.Event) error {
 type Schemas struct {
 	s      *Service
 	turn   sync.Mutex // held while a schema changes; guards judged
-	judged uint64     // a position of the config store, of whose schemas the change knows
+	judged uint64     // the Position that the change is based on
 }
 
 // Table returns the schemas in this node's copy of the configuration.
@@ -62,6 +62,13 @@ func (x *Schemas) Table() *schema.Table {
 	x.s.mu.Lock()
 	defer x.s.mu.Unlock()
 	return x.s.state.schemas
+}
+
+// Position returns that of the last change of a schema in this node's copy of the configuration.
+func (x *Schemas) Position() uint64 {
+	x.s.mu.Lock()
+	defer x.s.mu.Unlock()
+	return x.s.state.schemasAt
 }
 
 // SchemaUser is the user who asks about schemas.
@@ -139,7 +146,7 @@ func (x *Schemas) Put(
 	}
 	res := &api.SchemaResponse{
 		Reply: api.Reply{Type: api.TypeSchema}, Name: name, Stores: next.Stores, Created: old == nil, Planned: r.Plan,
-		Types: file.Types(), Closed: file.Closed(), Warnings: file.Warnings,
+		Types: file.Types(), OtherTypes: file.OtherTypes(), Warnings: file.Warnings,
 	}
 	if old != nil && old.Warn == next.Warn && slices.Equal(old.Stores, next.Stores) &&
 		bytes.Equal(old.Schema, next.Schema) {
@@ -185,7 +192,7 @@ func (x *Schemas) current(
 	if err := x.s.Refresh(ctx); err != nil {
 		return nil, nil, err
 	}
-	x.judged = x.s.Version()
+	x.judged = x.Position()
 	table, actual := x.Table(), api.ExpectNoStream
 	old := table.Named(name)
 	if old != nil {
@@ -262,7 +269,7 @@ func (x *Schemas) Read(ctx context.Context, by SchemaUser, r api.SchemasRequest)
 			if err != nil {
 				return nil, err
 			}
-			record.Types, record.Closed = file.Describe(), file.Closed()
+			record.Types, record.OtherTypes = file.Describe(), file.OtherTypes()
 		case r.Name != "" || r.Store != "":
 			record.Schema = v.Schema
 		}

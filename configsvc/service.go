@@ -262,7 +262,7 @@ func (s *Service) apply(events []api.Event) error {
 		s.announceUsers()
 	}
 	if s.cfg.Schemas != nil {
-		s.state.schemas.Publish(s.cfg.Schemas)
+		s.cfg.Schemas.Publish(s.state.schemas, s.state.schemasAt)
 	}
 	s.changed.Notify()
 	return nil

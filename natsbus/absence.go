@@ -41,6 +41,9 @@ func (a *absence) isUnsettled() bool {
 		func(l server.Link) bool { return !slices.Contains(*asked, l) })
 }
 
+// mayHaveMissed reports whether the node has not caught up with the configuration since an absence.
+func (a *absence) mayHaveMissed() bool { return a.settled.Load() != a.stops() || a.asked.Load() != nil }
+
 // await reports whether the absence is settled before ctx is done.
 func (a *absence) await(ctx context.Context) bool {
 	return watch.Poll(ctx, settledEvery, func() bool { return !a.isUnsettled() }) == nil

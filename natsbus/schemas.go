@@ -9,6 +9,9 @@ import (
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/configsvc"
 	"github.com/quorate/quorate/natsbus/form"
+	"github.com/quorate/quorate/natsbus/route"
+	"github.com/quorate/quorate/raftnode"
+	"github.com/quorate/quorate/stores"
 )
 
 const schemasFeature = "a schema"
@@ -48,7 +51,7 @@ func decodeSchemaOrder[Q api.WriteRequest](
 			return slices.Contains(done, id) || be.Directory.IsLost(id)
 		}); len(missing) > 0 {
 			res.Warn("the change has not reached " + strings.Join(names(missing), ", ") +
-				"; a node that is cut off from the others checks appends as it did until it is back")
+				"; a node that runs, but is cut off or far behind, checks appends as it did until it has caught up")
 		}
 		return res, nil
 	})
@@ -77,4 +80,21 @@ func (rs *reads) readSchemas(r *request) {
 		}
 		return s.Schemas.Read(ctx, configsvc.SchemaUserOf(r.asker.Name, r.asker.Grants), q)
 	}), nil).read(rs, r)
+}
+
+// mayLead reports whether this node leads the route's store, or may be about to.
+func mayLead(to *route.Route) bool {
+	s, open := to.Replica().(*stores.Store)
+	return !open || s.Leadership().Role == raftnode.Serving || !route.Known(s.Leadership())
+}
+
+// awaitSchemas holds an append back at a node that has been away, until it has tried to catch up. It refuses the append
+// if the node then lacks a schema that another has. Waiting in the caller keeps the order of a store's writes.
+func (n *node) awaitSchemas() *api.Error {
+	if be := n.backend.Load(); n.absence.await(n.ctx) && n.absence.mayHaveMissed() &&
+		be.Config.Schemas.Position() < be.Directory.SchemasElsewhere() {
+		return api.ErrNotReady.With("node %s has been away, and a change of a schema has not reached it yet; "+
+			"nothing was written; retry shortly", n.name)
+	}
+	return nil
 }

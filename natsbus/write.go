@@ -133,8 +133,11 @@ func (ws *writes) write(r *request, to *route.Route) {
 		r.fail(api.ErrNoLeader.With("store %s has no leader; nothing was written", r.subject.Store))
 		return
 	}
-	if r.verb.has(appends) && ws.absence.isUnsettled() && mayLead(to) {
-		ws.absence.await(ws.ctx) // it may have missed a schema; waiting here keeps the order of the store's writes
+	if r.verb.has(appends) && ws.absence.mayHaveMissed() && mayLead(to) {
+		if err := ws.awaitSchemas(); err != nil {
+			r.fail(err)
+			return
+		}
 	}
 	w.Msg, w.Forwarded, w.Reply = r.msg, r.forwarded, func(o route.Outcome) {
 		if o.Remote == nil && r.subject.Store != api.ConfigStore && ws.absence.isUnsettled() {
@@ -154,12 +157,6 @@ func (ws *writes) write(r *request, to *route.Route) {
 	} else {
 		to.Enter(&w.Write)
 	}
-}
-
-// mayLead reports whether this node leads the route's store, or may be about to.
-func mayLead(to *route.Route) bool {
-	s, open := to.Replica().(*stores.Store)
-	return !open || s.Leadership().Role == raftnode.Serving || !route.Known(s.Leadership())
 }
 
 // answer replies with the outcome, unless that is from this node's replica of a deleted store.

@@ -161,7 +161,8 @@ func (im *ingest) forgetAppended(err error) error {
 	if err == nil || len(im.waiting) == 0 {
 		return err
 	}
-	if errors.Is(err, api.ErrEventIDConflict) && !im.Undelete { // the Importer has narrowed it down to the next event
+	if (errors.Is(err, api.ErrEventIDConflict) || errors.Is(err, api.ErrSchemaViolation)) && !im.Undelete {
+		// The Importer has narrowed it down to the next event.
 		return aboutLines(err, im.waiting[:1])
 	}
 	return aboutLines(err, im.waiting)
@@ -176,7 +177,9 @@ func (im *ingest) howToResume(err error) string {
 		}
 		return "before you import again, remove " + remove + " from the input"
 	}
-	if im.unnamed == 0 {
+	if im.unnamed == 0 && errors.Is(err, api.ErrSchemaViolation) {
+		return "correct the event, or put the schema with --warn, and import again to resume"
+	} else if im.unnamed == 0 {
 		return "import again to resume"
 	}
 	return fmt.Sprintf("%d without an id would be written twice, "+

@@ -101,7 +101,7 @@ func (c *schemaPutCmd) Run(e *env) error {
 		}
 		c.noteStores(ctx, e, cl, res.Stores)
 		return c.print(e, res, func(w *tabwriter.Writer) {
-			state, misfits, others := "is at", "refused", "are not checked"
+			state, misfits := "is at", "refused"
 			if res.Unchanged {
 				state = "is unchanged at"
 			} else if res.Planned {
@@ -110,12 +110,13 @@ func (c *schemaPutCmd) Run(e *env) error {
 			if c.Warn {
 				misfits = "only counted"
 			}
-			if res.Closed {
-				others = "do not fit"
-			}
+			others := map[string]string{
+				api.OthersRefused: "do not fit", api.OthersChecked: "must fit its general rules",
+				api.OthersUnchecked: "are not checked",
+			}[res.OtherTypes]
 			fmt.Fprintf(w, "schema %s %s version %d, with %s, for %s\n", res.Name, state, res.Version,
 				english.Count(res.Types, "event type"), strings.Join(res.Stores, ", "))
-			fmt.Fprintf(w, "appends that do not fit are %s; event types that it does not describe %s\n", misfits,
+			fmt.Fprintf(w, "appends that do not fit are %s; other event types %s\n", misfits,
 				others)
 			printBreaks(w, res)
 		})
@@ -156,7 +157,7 @@ func (c *schemaDeleteCmd) Run(e *env) error {
 			return err
 		}
 		return c.print(e, res, func(w *tabwriter.Writer) {
-			fmt.Fprintf(w, "schema %s is deleted, and no longer checks %s\n", res.Name, strings.Join(res.Stores, ", "))
+			fmt.Fprintf(w, "schema %s of %s is deleted\n", res.Name, strings.Join(res.Stores, ", "))
 			printBreaks(w, res)
 		})
 	})

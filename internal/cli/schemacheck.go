@@ -86,16 +86,21 @@ func (c *schemaCheckCmd) Run(e *env) error {
 	}
 	return c.with(e, func(ctx context.Context, cl *client.Client) error {
 		stores := cl.Across(c.Store)
-		if heads, err := stores.Heads(ctx); err != nil {
+		heads, err := stores.Heads(ctx)
+		if err != nil {
 			return err
 		} else if len(heads) == 0 {
 			return api.ErrStoreNotFound.With("no store that you may read matches %s, so nothing was checked", c.Store)
+		}
+		who, err := cl.Whoami(ctx)
+		if err != nil {
+			return err
 		}
 		r := &schemaReport{
 			Violations: []*finding{}, Unnamed: map[string]uint64{}, Unread: []string{},
 			file: file, found: map[[3]string]*finding{},
 		}
-		if err := c.read(e, stores, r); err != nil {
+		if err := c.read(e, stores, heads, r); err != nil {
 			return err
 		}
 		slices.SortFunc(r.Violations, func(a, b *finding) int {
@@ -109,15 +114,19 @@ func (c *schemaCheckCmd) Run(e *env) error {
 				len(r.Unread), english.Count(r.Stores, "store"))
 		case r.Misfits > 0:
 			return errors.New("the stored events do not all fit")
+		case who.User != "" && !slices.ContainsFunc(who.Grants, func(g api.Grant) bool {
+			return !g.Role.OfStores() || api.IncludesPatterns(g.Stores, []string{c.Store})
+		}):
+			return fmt.Errorf("user %s may not see every store that matches %s, so it is unknown whether all events "+
+				"fit; give a pattern of its roles", who.User, c.Store)
 		}
 		return nil
 	})
 }
 
-// read takes as long as the stores need.
-func (c *schemaCheckCmd) read(e *env, stores *client.Across, r *schemaReport) error {
-	show := newShown(e, c.Quiet)
-	defer show.end()
+// read takes as long as the stores need. heads has them as they were at the start.
+func (c *schemaCheckCmd) read(e *env, stores *client.Across, heads map[string]api.Head, r *schemaReport) error {
+	show, unread := newShown(e, c.Quiet), map[string]error{}
 	views := &client.Views{Stores: stores, BatchSize: patternPage, OnStuck: func(string, error) {}}
 	views.Apply = func(_ context.Context, b client.StoreBatch) error {
 		for i := range b.Events {
@@ -127,16 +136,29 @@ func (c *schemaCheckCmd) read(e *env, stores *client.Across, r *schemaReport) er
 		return nil
 	}
 	err := views.CatchUp(e.ctx)
-	r.Stores = views.Status().Stores
-	stuck, is := errors.AsType[*client.StuckError](err)
-	if !is {
+	show.end()
+	if stuck, is := errors.AsType[*client.StuckError](err); is {
+		for _, s := range stuck.Stores {
+			unread[s.Store] = sink.WithRole(s.Err)
+		}
+	} else if err != nil {
 		return err
 	}
-	show.end()
-	for _, s := range stuck.Stores {
-		if r.Unread = append(r.Unread, s.Store); len(r.Unread) <= mostListed {
-			fmt.Fprintf(e.stderr, "quorate: store %s cannot be read: %v\n", s.Store, sink.WithRole(s.Err))
+	ctx, cancel := context.WithTimeout(e.ctx, c.Timeout)
+	defer cancel()
+	after, err := stores.Heads(ctx)
+	if err != nil {
+		return err
+	}
+	for store, h := range heads {
+		if after[store].Incarnation != h.Incarnation {
+			unread[store] = errors.New("it was deleted during the check")
 		}
+	}
+	r.Stores = max(len(heads), views.Status().Stores)
+	r.Unread = append(r.Unread, slices.Sorted(maps.Keys(unread))...)
+	for _, store := range r.Unread[:min(len(r.Unread), mostListed)] {
+		fmt.Fprintf(e.stderr, "quorate: store %s cannot be read: %v\n", store, unread[store])
 	}
 	return nil
 }

@@ -69,7 +69,7 @@ func (b *builder) file(compiled *jsonschema.Schema) (*File, error) {
 		}
 	}
 	top := envelope{builder: b, file: f, copies: map[*subschema]*subschema{}}
-	if f.root = top.copyOf(root); b.err == nil && len(f.types) == 0 && !top.describesOthers {
+	if f.root = top.copyOf(root); b.err == nil && len(f.types) == 0 && !f.describesOthers {
 		return nil, errors.New("it names no event type; " + topHint)
 	}
 	b.lint.types(f)
@@ -101,6 +101,9 @@ func (b *builder) fill(s *subschema) {
 		s.asserts = b.lint.keywords(s, raw)
 	}
 	s.Description, _ = raw["description"].(string)
+	if v, has := raw["default"]; has && v != nil {
+		s.assumed = new(memberOf(v))
+	}
 	if s.DraftVersion < 2019 && s.Ref != nil { // these drafts ignore its neighbours, and the library only most of them
 		*s.Schema = jsonschema.Schema{Location: s.Location, Description: s.Description, Ref: s.Ref}
 		raw = nil
@@ -111,6 +114,11 @@ func (b *builder) fill(s *subschema) {
 	b.fillValues(s)
 	b.fillText(s, raw)
 	b.fillEdges(s)
+	// Pydantic cannot read a value without its discriminator, although it writes one with a default as optional.
+	discriminator, _ := raw["discriminator"].(object)
+	if tag, is := discriminator["propertyName"].(string); is && s.OneOf != nil && !slices.Contains(s.Required, tag) {
+		s.Required = append(s.Required, tag)
+	}
 	for keyword, v := range raw {
 		n, is := v.(json.Number)
 		if d := decimalOf(n); is && isCount(keyword) && len(d.digits)+d.exponent > 18 { // the library's int overflows
@@ -139,8 +147,10 @@ func (b *builder) fillValues(s *subschema) {
 	}
 	s.values = new(valueSet)
 	for _, v := range list {
-		if s.kinds&kindOf(v) != 0 && (only == "" || keyOf(v) == only) {
-			s.values.add(v)
+		if m := memberOf(v); s.kinds&m.kind == 0 {
+			b.lint.add(s, "has the value %s, which is not %s, and so never fits", m.text, s.kinds)
+		} else if only == "" || m.key == only {
+			s.values.add(m)
 		}
 	}
 	s.kinds = s.values.kinds()
@@ -148,6 +158,9 @@ func (b *builder) fillValues(s *subschema) {
 
 func (b *builder) fillText(s *subschema, raw object) {
 	s.format, _ = raw["format"].(string)
+	encoding, _ := raw["contentEncoding"].(string)
+	mediaType, _ := raw["contentMediaType"].(string)
+	s.content = strings.TrimSpace(encoding + " " + mediaType)
 	s.pattern, _ = s.Pattern.(*pattern)
 	switch {
 	case s.pattern == nil || s.pattern.err == nil:
@@ -278,9 +291,7 @@ func (s *subschema) mergeLiterals() {
 			return
 		}
 		for _, v := range e.to.values.list {
-			if kindOf(v)&(kindArray|kindObject) != 0 {
-				return
-			} else if s.kinds&kindOf(v) != 0 {
+			if s.kinds&v.kind != 0 {
 				set.add(v)
 				count++
 			}
@@ -297,9 +308,8 @@ const topHint = `the top of the file must be an object whose properties are the 
 // envelope builds the top of a file, against which an event is checked as {type: data}.
 type envelope struct {
 	*builder
-	file            *File
-	copies          map[*subschema]*subschema
-	describesOthers bool // it has a schema for types that it does not name
+	file   *File
+	copies map[*subschema]*subschema
 }
 
 // copyOf returns a part of the top without required, which would ask each event for all types.
@@ -323,7 +333,8 @@ func (x *envelope) copyOf(s *subschema) *subschema {
 		case e.inPlace():
 			c.edges[i].to = x.copyOf(e.to)
 		case e.keyword != "properties":
-			x.describesOthers = x.describesOthers || !e.to.isAnything() && !e.to.isNothing()
+			x.file.describesOthers = x.file.describesOthers || !e.to.isAnything() && !e.to.isNothing() ||
+				e.keyword == "patternProperties"
 		case api.CheckEventType(e.name) != nil:
 			x.refuse(s, "names a type that no event can have: %s", api.CheckEventType(e.name).Description)
 		default:

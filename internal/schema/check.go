@@ -83,10 +83,14 @@ func (f *File) Names(typ string) bool { return f.types[typ] != nil }
 // Types returns how many event types the file names.
 func (f *File) Types() int { return len(f.types) }
 
-// Closed reports whether the file refuses event types that it does not describe.
-func (f *File) Closed() bool {
-	v := new(Checker).Check(f, "\x00", nil, false) // no event has this type
-	return v != nil && v.Rule == ruleUnknown
+// OtherTypes returns what the file does with the event types that it does not name.
+func (f *File) OtherTypes() string {
+	if f.describesOthers {
+		return api.OthersChecked
+	} else if new(Checker).Check(f, "\x00", nil, false) != nil { // no event has this type
+		return api.OthersRefused
+	}
+	return api.OthersUnchecked
 }
 
 func (m *metered) explain(f *File, err error, data value) *Violation {

@@ -45,6 +45,7 @@ func numbered(format string, n int) string {
 }
 
 func TestViolations(t *testing.T) {
+	const tree = `{"$id":"Tree","properties":{"n":{"type":"integer"},"up":{"$ref":"#"}}`
 	const shapes = `{"oneOf":[{"properties":{"kind":{"const":"circle"},"r":{"type":"number"}},"required":["r"]},
 		{"properties":{"kind":{"const":"square"},"side":{"type":"number"}},"required":["side"]}]}`
 	for _, c := range []struct{ schema, data, want string }{
@@ -73,6 +74,10 @@ func TestViolations(t *testing.T) {
 		{`{"uniqueItems":true}`, `[[1],[-1],"1",["1"]]`, ""},
 		{`{"dependentRequired":{"a":["b"]}}`, `{"a":1}`, `dependentRequired: /b is required together with "a"`},
 		{`{"prefixItems":[true],"items":false}`, `[1,2]`, "items: /1 is not allowed"},
+
+		{`{"discriminator":{"propertyName":"kind"},` + shapes[1:], `{"r":1}`, "required: /kind is required"},
+		{`{"properties":{"a":` + tree + `},"b":` + tree + `,"description":"Again."}}}`, `{"b":{"up":{"n":""}}}`,
+			"type: /b/up/n must be an integer"},
 
 		// Names may be data too.
 		{`{"additionalProperties":false}`, `{"totl":1}`, "additionalProperties: /totl is not allowed"},
@@ -157,8 +162,9 @@ func TestTheTopOfAFile(t *testing.T) {
 		if v := new(Checker).Check(f, c.typ, []byte(c.data), c.isBinary); v != nil {
 			got = v.Rule + ": " + v.Message
 		}
-		if got != c.want || f.Closed() != c.closed {
-			t.Errorf("%s %q against %s: %q, want %q; closed: %v", c.typ, c.data, c.file, got, c.want, f.Closed())
+		if got != c.want || (f.OtherTypes() == api.OthersRefused) != c.closed {
+			t.Errorf("%s %q against %s: %q, want %q; other types: %v", c.typ, c.data, c.file, got, c.want,
+				f.OtherTypes())
 		}
 	}
 }
@@ -196,6 +202,11 @@ func TestARequestHasABudget(t *testing.T) {
 	}
 	if !err.Is(api.ErrOverloaded) || admitted < 10 {
 		t.Errorf("append %d of a request: %v", admitted, err)
+	}
+	warns := table.Named("s").SchemaRecord
+	warns.Warn = true
+	if err := table.Admit(&request, table.With(warns).Named("s"), events[:1]); err != nil {
+		t.Errorf("a schema that only warns: %v", err)
 	}
 }
 

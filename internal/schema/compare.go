@@ -10,13 +10,13 @@ import (
 
 const (
 	maxBreaks      = 20
-	maxCompareWork = 20_000_000
+	maxCompareWork = 60_000_000
 )
 
 // Compare returns the changes from one file to the next that can break writers or readers. It allows only what it
 // understands: new types, new optional fields, more values and wider bounds.
 func Compare(old, next *File) (breaks []string) {
-	c := &comparison{meter: unmetered(), kinds: kindsCache{}, tags: map[*subschema][]edge{}, done: map[pair]bool{}}
+	c := &comparison{meter: unmetered(), kinds: kindsCache{}, tags: map[*subschema]tagSet{}, done: map[compared]bool{}}
 	c.meter.used, c.meter.next = maxWork-maxCompareWork, maxWork
 	defer func() {
 		if failure := recover(); failure == (outOfWork{}) {
@@ -49,6 +49,7 @@ type spot struct {
 	typ, path string
 	depth     int          // 0 for the top of the file
 	around    []*subschema // the old subschemas through which the value has been reached, the outermost first
+	beside    []*subschema // old subschemas that apply to the value too, from other parts of what contains it
 }
 
 func (at spot) within(name string) spot {
@@ -58,12 +59,18 @@ func (at spot) within(name string) spot {
 	return spot{typ: at.typ, path: shorten(at.path+"/"+escapeToken.Replace(name), 200), depth: at.depth + 1}
 }
 
+// compared identifies a call of comparison.value.
+type compared struct {
+	pair
+	beside string
+}
+
 type comparison struct {
 	meter  *meter
 	kinds  kindsCache
-	tags   map[*subschema][]edge
-	done   map[pair]bool
-	order  []pair // of done
+	tags   map[*subschema]tagSet
+	done   map[compared]bool
+	order  []compared // of done
 	breaks []string
 }
 
@@ -77,26 +84,47 @@ func (c *comparison) add(at spot, format string, args ...any) {
 }
 
 // try reports whether the pair is compatible, and leaves no trace if it is not.
-func (c *comparison) try(p pair, at spot) bool {
+func (c *comparison) try(compare func(pair, spot), p pair, at spot) bool {
 	breaks, done := len(c.breaks), len(c.order)
-	if c.part(p, at); len(c.breaks) == breaks {
+	if compare(p, at); len(c.breaks) == breaks {
 		return true
 	}
-	for _, p := range c.order[done:] {
-		delete(c.done, p)
+	for _, key := range c.order[done:] {
+		delete(c.done, key)
 	}
 	c.breaks, c.order = c.breaks[:breaks], c.order[:done]
 	return false
 }
 
-// value compares all that applies to a value. Readers rely on its JSON types.
+// value compares all that applies to a value. Readers rely on its JSON types. A pair that is shared, or recursive, is
+// compared once.
 func (c *comparison) value(p pair, at spot) {
+	c.meter.charge(workPerValue)
+	if was, is := defaultOf(p.old), defaultOf(p.next); was != nil && (is == nil || is.key != was.key) {
+		c.add(at, "loses its default %s, which readers assume for stored events", was.text)
+	}
+	if at.depth == 1 && p.old.isAnything() && !p.next.isAnything() && !p.next.isNothing() {
+		c.add(at, "could be any bytes, and gets rules")
+		return
+	}
+	p.old, p.next = p.old.resolved(), p.next.resolved()
+	key := compared{pair: p}
+	for _, s := range at.beside {
+		c.meter.charge(workPerValue + len(key.beside))
+		key.beside += fmt.Sprintf("%p", s)
+	}
+	if c.done[key] {
+		return
+	}
+	c.done[key], c.order = true, append(c.order, key)
 	if was, is := widen(c.kinds.of(p.old)), widen(c.kinds.of(p.next)); was != is && at.depth > 0 && was != 0 {
 		c.changes(at, was, is)
 	} else if was != 0 || p.exact {
 		c.part(p, at)
 	}
 }
+
+func defaultOf(s *subschema) *member { return cmp.Or(s.assumed, s.resolved().assumed) }
 
 func (c *comparison) changes(at spot, was, is kinds) {
 	if is == 0 {
@@ -114,15 +142,12 @@ func widen(k kinds) kinds {
 	return k
 }
 
-// part compares two subschemas. A pair that is shared, or recursive, is compared once.
+// part compares two subschemas. Its result depends on what applies around them.
 func (c *comparison) part(p pair, at spot) {
 	p.old, p.next = p.old.resolved(), p.next.resolved()
+	p.old, p.next = asAlternative(p.old, p.next), asAlternative(p.next, p.old)
 	old, next := p.old, p.next
 	c.meter.charge(2*workPerNumber + workPerValue*(len(old.edges)+len(next.edges)+len(old.Required)+len(next.Required)))
-	if c.done[p] {
-		return
-	}
-	c.done[p], c.order = true, append(c.order, p)
 	at.around = append(slices.Clip(at.around), old)
 	// An enum may have gained a type, and the top of a file is always an object.
 	if was, is := old.kinds, next.kinds; at.depth > 0 && old.values == nil && next.values == nil &&
@@ -134,7 +159,6 @@ func (c *comparison) part(p pair, at spot) {
 	c.text(p, at)
 	c.bounds(p, at)
 	c.fields(p, at)
-	c.items(p, at)
 	c.alternatives(p, at, "anyOf")
 	c.alternatives(p, at, "oneOf")
 	c.lists(p, at, p.exact, "allOf", "$ref")
@@ -157,7 +181,7 @@ func (c *comparison) values(p pair, at spot) {
 	case is != nil:
 		lost := new(valueSet)
 		for _, v := range was.list {
-			if !is.keys[string(appendKey(nil, v, c.meter))] {
+			if c.meter.charge(2 * workPerField); !is.keys[v.key] {
 				lost.add(v)
 			}
 		}
@@ -171,8 +195,12 @@ func (c *comparison) values(p pair, at spot) {
 
 func (c *comparison) text(p pair, at spot) {
 	was, is := p.old, p.next
-	if formatNamed(was.format) != formatNamed(is.format) {
+	if checked := formatNamed(was.format); checked != formatNamed(is.format) ||
+		checked == nil && was.format != "" && was.format != is.format {
 		c.add(at, "changes its format from %.40s to %.40s", cmp.Or(was.format, "none"), cmp.Or(is.format, "none"))
+	}
+	if was.content != "" && was.content != is.content {
+		c.add(at, "has another contentEncoding or contentMediaType")
 	}
 	if (was.pattern == nil) != (is.pattern == nil) || was.pattern != nil && was.pattern.source != is.pattern.source {
 		c.add(at, "has another pattern")
@@ -266,9 +294,10 @@ func (c *comparison) lists(p pair, at spot, exact bool, keywords ...string) {
 		return
 	}
 	for i := range was {
-		if next := (pair{was[i].to, is[i].to, exact}); !exact {
+		next, apart := pair{was[i].to, is[i].to, exact}, spot{typ: at.typ, path: at.path, depth: at.depth + 2}
+		if !exact && was[i].inPlace() {
 			c.part(next, at)
-		} else if !c.try(next, spot{typ: at.typ, path: at.path, depth: at.depth + 1}) {
+		} else if !c.try(c.value, next, apart) {
 			c.add(at, "has a change under %s", keywords[0])
 			return
 		}

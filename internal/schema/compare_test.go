@@ -10,10 +10,16 @@ import (
 func TestCompare(t *testing.T) {
 	const (
 		a, ab   = `{"properties":{"a":{"type":"integer"}}}`, `{"properties":{"a":{"type":"integer"},"b":{"type":"string"}}}`
-		circle  = `{"type":"object","properties":{"kind":{"const":"circle"},"r":{"type":"number"}}}`
-		square  = `{"type":"object","properties":{"kind":{"const":"square"}}}`
-		squareR = `{"type":"object","properties":{"kind":{"const":"square"},"r":{"type":"string"}}}`
+		circle  = `{"type":"object","required":["kind"],"properties":{"kind":{"const":"circle"},"r":{"type":"number"}}}`
+		square  = `{"type":"object","required":["kind"],"properties":{"kind":{"const":"square"}}}`
+		squareR = `{"type":"object","required":["kind"],"properties":{"kind":{"const":"square"},"r":{"type":"string"}}}`
+		byKind  = `{"discriminator":{"propertyName":"kind"},"oneOf":[`
 	)
+	untold := func(tag string) string { return `{"type":"object","properties":{"kind":{"const":"` + tag + `"}}}` }
+	withBase := func(base string) string {
+		return `{"$defs":{"base":` + base + `},"properties":{"A":{"allOf":[{"$ref":"#/$defs/base"},{"type":"object"}]},` +
+			`"B":{"allOf":[{"$ref":"#/$defs/base"},{"required":["b"]}]}}}`
+	}
 	for _, c := range [][3]string{
 		{a, ab, ""},
 		{ab, a, "E: /b is removed"},
@@ -23,7 +29,7 @@ func TestCompare(t *testing.T) {
 			"E: /a changes from an integer to an integer or null"},
 		{`{"required":["a"]}`, `{"required":["b"]}`, "E: /b becomes required; E: /a becomes optional"},
 		{`{"required":["a"]}`, `{"required":["a"],"properties":{"a":{"type":"integer"}}}`, "E: /a gets further rules"},
-		{`{}`, `{"additionalProperties":false}`, "E: the data refuses unknown fields"},
+		{`{"minProperties":0}`, `{"additionalProperties":false}`, "E: the data refuses unknown fields"},
 		{`{"additionalProperties":false}`, ab, ""},
 		{`{"additionalProperties":{"type":"integer"}}`, `{"additionalProperties":{"type":"integer"},"properties":{"a":{"type":"null"}}}`,
 			"E: /a changes from an integer to null"},
@@ -42,7 +48,22 @@ func TestCompare(t *testing.T) {
 		{`{"format":"date"}`, `{}`, "E: the data changes its format from date to none"},
 		{a, `{"not":{}}`, "E: the data is no longer allowed"},
 		{`{"not":{}}`, a, ""},
-		{`{"format":"uri"}`, `{}`, ""},
+		{`{"type":"string"}`, `{"type":"string","format":"uri","default":"a"}`, ""},
+		{`{"format":"uri"}`, `{"format":"email"}`, "E: the data changes its format from uri to email"},
+		{`{"default":"EUR"}`, `{"default":"USD"}`, `E: the data loses its default "EUR", which readers assume for stored events`},
+		{`{"contentEncoding":"base64"}`, `{}`, "E: the data has another contentEncoding or contentMediaType"},
+		{`{}`, a, "E: the data could be any bytes, and gets rules"},
+		{`{"unevaluatedProperties":{"type":"string"}}`,
+			`{"unevaluatedProperties":{"type":"string"},"properties":{"a":{"type":"null"}}}`, "E: /a gets further rules"},
+		{`{"dependentRequired":{"b":["a"]}}`, `{"dependentRequired":{"b":["a"]},"properties":{"a":{"type":"null"}}}`,
+			"E: /a gets further rules"},
+		{circle, `{"anyOf":[` + square + `,` + circle + `]}`, ""},
+		{`{"anyOf":[` + square + `,` + circle + `]}`, circle, "E: the data loses an alternative of anyOf"},
+		{`{"oneOf":[{"allOf":[` + a + `,` + circle + `]},` + square + `]}`,
+			`{"oneOf":[{"allOf":[` + ab + `,` + circle + `]},` + square + `]}`, ""},
+		{`{"oneOf":[` + untold("a") + `,` + untold("b") + `]}`,
+			`{"oneOf":[` + untold("a") + `,` + untold("b") + `,` + untold("c") + `]}`, "E: the data has a change under oneOf"},
+		{byKind + untold("a") + `]}`, byKind + untold("a") + `,` + untold("b") + `]}`, ""},
 		{`{"not":{"maximum":1}}`, `{"not":{"maximum":2}}`, "E: the data has a change under not"},
 		{`{"not":{"maximum":1}}`, `{"not":{"maximum":1,"title":"T"}}`, ""},
 		{`{"anyOf":[` + circle + `,{"type":"null"}]}`, `{"anyOf":[{"type":"null"},` + square + `,` + circle + `]}`, ""},
@@ -64,6 +85,11 @@ func TestCompare(t *testing.T) {
 	for _, c := range [][3]string{
 		{a, ab, ""},
 		{ab, a, "the type b is removed"},
+		{`{"patternProperties":{"":` + ab + `},` + fileOf(`{"minProperties":0}`)[1:],
+			`{"patternProperties":{"":` + ab + `},` + fileOf(a)[1:], "E: /a gets further rules"},
+		{`{"patternProperties":{"":` + a + `},` + fileOf(ab)[1:], `{"patternProperties":{"":` + ab + `},` + fileOf(ab)[1:],
+			": /b gets further rules"},
+		{withBase(a), withBase(ab), "B: /b gets further rules"},
 		{a, `{"properties":{"a":{"$ref":"#/$defs/n"}},"required":["a"],"type":"object","$defs":{"n":{"type":"integer"}}}`, ""},
 		{a, `{"properties":{"a":{"type":"integer"}},"additionalProperties":false}`,
 			"the top of the file refuses unknown event types"},
@@ -112,6 +138,15 @@ func TestChange(t *testing.T) {
 		if overlaps := strings.Contains(c[3], "overlaps"); (forced != nil) != overlaps ||
 			(breaks != nil) != (err != nil && !overlaps) {
 			t.Errorf("%q, forced: %q, %v", c, breaks, forced)
+		}
+	}
+}
+
+func TestTheLargestFilesCanBeCompared(t *testing.T) {
+	for name, n := range map[string]int{"models": 340, "fields": 3000} {
+		old, next := mustCompile(t, worstFiles()[name](n)), mustCompile(t, worstFiles()[name](n+1))
+		if breaks := Compare(old, next); breaks != nil {
+			t.Errorf("%s: %q", name, breaks)
 		}
 	}
 }

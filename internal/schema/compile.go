@@ -22,10 +22,11 @@ type File struct {
 	// Warnings describes the parts of the file that have no effect.
 	Warnings []string
 
-	root   *subschema
-	types  map[string][]*subschema // what the file says of each event type that it names
-	fields map[string]bool         // the names of all properties; any other name in an event may be data
-	copies sync.Pool               // of *metered
+	root            *subschema
+	types           map[string][]*subschema // what the file says of each event type that it names
+	fields          map[string]bool         // the names of all properties; any other name in an event may be data
+	describesOthers bool                    // it has a schema for types that it does not name
+	copies          sync.Pool               // of *metered
 }
 
 // Compile compiles a file of JSON. It loads nothing, and its time and memory are bounded.

@@ -67,6 +67,9 @@ func TestWarnings(t *testing.T) {
 		fileOf(`{"type":"object","required":["a"],"additionalProperties":false}`): "no value fits",
 		draft7 + `{"$ref":"#/definitions/a","required":["a"]}}}`:                  "has required beside $ref",
 		draft7 + `{"prefixItems":[]}}}`:                                           "which its draft ignores",
+		fileOf(`{"type":"string","enum":[1.0]}`):                                  "has the value 1.0, which is not a string",
+		fileOf(`{"type":"object","properties":{"parent":{"$ref":"#"}}}`):          "refers to the top of the file",
+		`{"properties":{"additionalProperties":false}}`:                           "move it one level up",
 		`{"properties":{"total":{"type":"integer"}}}`:                             "the fields of one event",
 	} {
 		if got := mustCompile(t, file).Warnings; len(got) == 0 || !strings.Contains(got[0], want) {
@@ -115,6 +118,7 @@ func TestFromText(t *testing.T) {
 	for text, want := range map[string]string{
 		"b: 1\na: [x, 'y', 1.10, 0x1f, ~, True, yes, 2027-01-01, 9007199254740993]\n200: \"<\"": `{"b":1,"a":["x","y",1.10,31,null,true,"yes","2027-01-01",9007199254740993],"200":"<"}`,
 		"---\r\nm: &m {a: 1, b: 2}\r\nn:\r\n  <<: *m\r\n  b: 3\r\no: *m\r\n---\r\n":             `{"m":{"a":1,"b":2},"n":{"b":3,"a":1},"o":{"a":1,"b":2}}`,
+		"%YAML 1.2\n---\na: 1":  `{"a":1}`,
 		"\ufeff{\"a\": 1}\n":    `{"a": 1}`,
 		"{\"a\": 1,\n}":         "it is not JSON",
 		"// events\n{}":         "it is not JSON",

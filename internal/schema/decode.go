@@ -1,6 +1,7 @@
 package schema
 
 import (
+	"crypto/sha256"
 	"encoding/json"
 	"fmt"
 	"slices"
@@ -195,7 +196,7 @@ func appendKey(key []byte, v value, m *meter) []byte {
 	case bool:
 		return strconv.AppendBool(key, v)
 	case string:
-		m.charge(2 * len(v))
+		m.charge(4 * len(v))
 		return append(append(strconv.AppendInt(append(key, '"'), int64(len(v)), 10), '"'), v...)
 	case json.Number:
 		m.charge(6 * len(v))
@@ -218,7 +219,16 @@ func appendKey(key []byte, v value, m *meter) []byte {
 }
 
 // keyOf returns the key of a value of a file, whose size is bounded.
-func keyOf(v value) string { return string(appendKey(nil, v, unmetered())) }
+func keyOf(v value) string { return string(digest(appendKey(nil, v, unmetered()))) }
+
+// digest shortens a long key in place.
+func digest(key []byte) []byte {
+	if len(key) <= 128 {
+		return key
+	}
+	sum := sha256.Sum256(key)
+	return append(append(key[:0], '*'), sum[:]...)
+}
 
 func unmetered() *meter { return &meter{next: 1 << 62} }
 

@@ -94,12 +94,8 @@ func (d *describer) kindOf(all []*subschema, parts []part) string {
 	}
 	text, values, detail := k.list(false), new(valueSet), ""
 	for _, p := range parts {
-		if detail = cmp.Or(detail, shorten(p.format, 40)); p.values != nil {
-			for _, v := range p.values.list[:min(len(p.values.list), 9)] {
-				if len(values.list) < 9 && kindOf(v)&(kindArray|kindObject) == 0 {
-					values.add(v)
-				}
-			}
+		if detail = cmp.Or(detail, shorten(p.format, 40)); p.values != nil && len(values.list) <= mostShown {
+			values.add(p.values.first()...)
 		}
 	}
 	if detail = cmp.Or(values.String(), detail); detail == "" {

@@ -33,7 +33,8 @@ var annotations = []string{
 var appliesTo = map[string]kinds{
 	"minimum": kindNumber, "maximum": kindNumber, "exclusiveMinimum": kindNumber, "exclusiveMaximum": kindNumber,
 	"multipleOf": kindNumber, "minLength": kindString, "maxLength": kindString, "pattern": kindString,
-	"items": kindArray, "minItems": kindArray, "maxItems": kindArray, "uniqueItems": kindArray,
+	"format": kindString,
+	"items":  kindArray, "minItems": kindArray, "maxItems": kindArray, "uniqueItems": kindArray,
 	"properties": kindObject, "required": kindObject,
 }
 
@@ -81,12 +82,19 @@ func (l *lint) keywords(s *subschema, raw object) (asserts []string) {
 			l.add(s, "has additionalItems, which is ignored unless items is a list")
 		case (keyword == "then" || keyword == "else") && !hasIf:
 			l.add(s, "has %s, which is ignored without if", keyword)
+		case keyword == "format" && formatNamed(fmt.Sprint(raw[keyword])) == nil:
 		default:
 			asserts = append(asserts, keyword)
 			if k := appliesTo[keyword]; k != 0 && s.Types != nil && kindsNamed(s.Types.ToStrings())&k == 0 {
 				l.add(s, "has %s, which is ignored unless the value is %s", keyword, k)
 			}
 		}
+	}
+	if s.Ref != nil && s.Ref.Location == fileURL+"#" {
+		l.add(s, "refers to the top of the file, whose properties are the event types")
+	}
+	if misplaced := s.Properties["additionalProperties"]; misplaced != nil && misplaced.Bool != nil {
+		l.add(s, "has additionalProperties among its properties, where it is a name; move it one level up")
 	}
 	for _, name := range s.Required {
 		if s.AdditionalProperties == false && s.PatternProperties == nil && s.Properties[name] == nil {

@@ -12,6 +12,8 @@ type matcher struct {
 	meter    *meter
 	looks    []*matcher
 	anchored bool
+	size     int    // the work of forget
+	ends     []bool // of a lookbehind: where its matches end in the present text
 
 	round            uint64
 	seen             []uint64 // by instruction: the last round that has reached it
@@ -23,25 +25,40 @@ func newMatcher(p *pattern, m *meter) *matcher {
 	x.anchored = p.prog.StartCond()&syntax.EmptyBeginText != 0
 	for _, look := range p.looks {
 		x.looks = append(x.looks, newMatcher(look, m))
+		x.size += 5 + x.looks[len(x.looks)-1].size
 	}
 	return x
 }
 
 // MatchString implements jsonschema.Regexp.
-func (x *matcher) MatchString(s string) bool { return x.run(s, 0, true, -1) }
+func (x *matcher) MatchString(s string) bool {
+	defer x.forget()
+	return x.run(s, 0, true)
+}
+
+func (x *matcher) forget() {
+	x.ends = nil
+	for _, look := range x.looks {
+		look.forget()
+	}
+}
 
 // holds reports whether the lookaround holds at the position.
 func (x *matcher) holds(s string, at int) bool {
-	if x.behind {
-		return x.run(s, 0, true, at) != x.negated
+	if !x.behind {
+		return x.run(s, at, false) != x.negated
 	}
-	return x.run(s, at, false, -1) != x.negated
+	if x.ends == nil {
+		x.meter.charge(workPerValue + 3*len(s))
+		x.ends = make([]bool, len(s)+1)
+		x.run(s, 0, true)
+	}
+	return x.ends[at] != x.negated
 }
 
-// run reports whether a match begins at the position, or later if it floats. Unless end is negative, the match must end
-// there.
-func (x *matcher) run(s string, at int, floats bool, end int) bool {
-	x.meter.charge(workPerField)
+// run reports whether a match begins at the position, or later if it floats. A lookbehind fills ends instead.
+func (x *matcher) run(s string, at int, floats bool) bool {
+	x.meter.charge(workPerField + x.size)
 	floats = floats && !x.anchored
 	before := rune(-1)
 	if at > 0 {
@@ -53,7 +70,9 @@ func (x *matcher) run(s string, at int, floats bool, end int) bool {
 		if at < len(s) {
 			next, size = utf8.DecodeRuneInString(s[at:])
 		}
-		if x.follow(s, at, before, next) && (end < 0 || at == end) {
+		if matches := x.follow(s, at, before, next); x.behind {
+			x.ends[at] = matches
+		} else if matches {
 			return true
 		}
 		for _, pc := range x.waiting {
@@ -64,7 +83,7 @@ func (x *matcher) run(s string, at int, floats bool, end int) bool {
 		if floats {
 			x.pending = append(x.pending, uint32(x.prog.Start))
 		}
-		if size == 0 || at == end || len(x.pending) == 0 {
+		if size == 0 || len(x.pending) == 0 {
 			return false
 		}
 		before, at = next, at+size

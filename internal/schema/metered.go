@@ -244,7 +244,7 @@ func (g *guard) check(v value) error {
 }
 
 func (m *metered) isIn(set *valueSet, v value) bool {
-	m.key = appendKey(m.key[:0], v, &m.meter)
+	m.key = digest(appendKey(m.key[:0], v, &m.meter))
 	return set.keys[string(m.key)]
 }
 
@@ -252,7 +252,7 @@ func (m *metered) areUnique(all []value) bool {
 	m.meter.charge(3 * workPerField * len(all))
 	seen := make(map[string]bool, len(all))
 	for _, item := range all {
-		if m.key = appendKey(m.key[:0], item, &m.meter); seen[string(m.key)] {
+		if m.key = digest(appendKey(m.key[:0], item, &m.meter)); seen[string(m.key)] {
 			return false
 		}
 		seen[string(m.key)] = true

@@ -27,6 +27,7 @@ func FromText(text []byte, isYAML bool) (json.RawMessage, error) {
 	case !isYAML && (start[0] == '{' || start[0] == '/'):
 		return nil, errors.New("it is not JSON: " + flaw)
 	}
+	text = yamlVersion.ReplaceAll(text, nil) // the library refuses 1.2, although it reads scalars by its rules
 	var docs []*yaml.Node
 	for d := yaml.NewDecoder(bytes.NewReader(text)); ; {
 		doc := new(yaml.Node)
@@ -133,6 +134,8 @@ func (c *converter) fieldsOf(n *yaml.Node, depth int) (fields []*yaml.Node, _ er
 	}
 	return fields, nil
 }
+
+var yamlVersion = regexp.MustCompile(`(?m)^%YAML 1\.2`)
 
 var leadingZero = regexp.MustCompile(`^[-+]?0[\d_]+$`)
 

@@ -17,7 +17,9 @@ type subschema struct {
 	asserts  []string // the keywords in it that can refuse a value
 	kinds    kinds    // the JSON types that its own keywords admit
 	values   *valueSet
-	format   string // only formatNamed knows whether it is checked
+	content  string  // its contentEncoding and contentMediaType, which only readers use
+	assumed  *member // its default
+	format   string  // only formatNamed knows whether it is checked
 	pattern  *pattern
 	height   int  // of the subschemas that apply to the same value; negative while they are walked
 	isChoice bool // it is an alternative of anyOf or oneOf
@@ -63,8 +65,9 @@ func (s *subschema) child(keyword string) *subschema {
 
 // resolved returns the subschema that s stands for, if it only refers to another.
 func (s *subschema) resolved() *subschema {
-	for len(s.asserts) == 1 && len(s.edges) == 1 && slices.Contains([]string{"$ref", "allOf", "anyOf", "oneOf"},
-		s.edges[0].keyword) {
+	for len(s.asserts) == 1 && len(s.edges) == 1 && s.Required == nil &&
+		slices.Contains([]string{"$ref", "allOf", "anyOf", "oneOf"},
+			s.edges[0].keyword) {
 		s = s.edges[0].to
 	}
 	return s
@@ -93,39 +96,56 @@ func (s *subschema) location() string {
 
 // valueSet is the values of enum or const.
 type valueSet struct {
-	list []value
-	keys map[string]bool // see appendKey
+	list []member
+	keys map[string]bool
 }
 
-func (set *valueSet) add(v value) {
+// member is a value, as far as checks and messages need it.
+type member struct {
+	key  string // see keyOf
+	kind kinds
+	text string // its JSON, shortened
+}
+
+func memberOf(v value) member {
+	var text strings.Builder
+	e := json.NewEncoder(&text)
+	e.SetEscapeHTML(false)
+	e.Encode(v) // it was decoded from JSON
+	return member{keyOf(v), kindOf(v), strings.Clone(shorten(strings.TrimSpace(text.String()), 40))}
+}
+
+func (set *valueSet) add(members ...member) {
 	if set.keys == nil {
 		set.keys = map[string]bool{}
 	}
-	if key := keyOf(v); !set.keys[key] {
-		set.keys[key], set.list = true, append(set.list, v)
+	for _, m := range members {
+		if !set.keys[m.key] {
+			set.keys[m.key], set.list = true, append(set.list, m)
+		}
 	}
 }
 
 func (set *valueSet) kinds() (k kinds) {
-	for _, v := range set.list {
-		k |= kindOf(v)
+	for _, m := range set.list {
+		k |= m.kind
 	}
 	return k
 }
 
+const mostShown = 8
+
+// first returns the members that String needs.
+func (set *valueSet) first() []member { return set.list[:min(len(set.list), mostShown+1)] }
+
 // String lists the first few values.
 func (set *valueSet) String() string {
-	const most = 8
 	var shown []string
-	for _, v := range set.list[:min(len(set.list), most)] {
-		var text strings.Builder
-		e := json.NewEncoder(&text)
-		e.SetEscapeHTML(false)
-		e.Encode(v) // it was decoded from JSON
-		shown = append(shown, shorten(strings.TrimSpace(text.String()), 40))
+	for _, m := range set.first() {
+		shown = append(shown, m.text)
 	}
-	if len(set.list) > most {
-		shown = append(shown, "…")
+	if len(shown) > mostShown {
+		shown[mostShown] = "…"
 	}
 	return strings.Join(shown, ", ")
 }

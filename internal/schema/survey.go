@@ -2,6 +2,7 @@ package schema
 
 import (
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"strconv"
@@ -25,10 +26,10 @@ type survey struct {
 	inData     int               // those that only a $ref can make schemas
 	resources  map[string]string // the key of the object with each $id
 	refs       map[string]bool
-	largest    map[string]int64 // the most work for a value under each name
-	oldDraft   bool             // a $schema names a draft that has no $defs
-	tuples     bool             // items is an array, as up to draft 2019-09
-	anchors    map[string]int   // how often each $dynamicAnchor occurs
+	largest    map[[2]string]int64 // the most work for a value by its name and its parent's
+	oldDraft   bool                // a $schema names a draft that has no $defs
+	tuples     bool                // items is an array, as up to draft 2019-09
+	anchors    map[string]int      // how often each $dynamicAnchor occurs
 	repeatedID []object
 }
 
@@ -46,7 +47,8 @@ var plainRef = regexp.MustCompile(`^[^#]*(#[^/%]*|#(/(\$defs|definitions|propert
 
 func surveyOf(doc value) (*survey, error) {
 	s := &survey{
-		resources: map[string]string{}, refs: map[string]bool{}, largest: map[string]int64{}, anchors: map[string]int{},
+		resources: map[string]string{}, refs: map[string]bool{}, largest: map[[2]string]int64{},
+		anchors: map[string]int{},
 	}
 	s.walk(doc, "", place{})
 	n, resources := int64(s.schemas), int64(len(s.resources))
@@ -64,37 +66,43 @@ func surveyOf(doc value) (*survey, error) {
 	}
 	// TypeBox repeats a named type with its $id wherever it is used.
 	for _, o := range s.repeatedID {
-		delete(o, "$id")
+		id := o["$id"]
+		maps.DeleteFunc(o, func(keyword string, _ value) bool { return !slices.Contains(describing, keyword) })
+		o["$ref"] = id
 	}
 	return s, nil
 }
 
 func (s *survey) workOfTarget(ref string) int64 {
 	_, pointer, _ := strings.Cut(ref, "#")
-	if tokens := tokensOf(pointer); len(tokens) > 0 {
-		return s.largest[tokens[len(tokens)-1]]
+	if tokens := tokensOf(pointer); len(tokens) > 1 {
+		return s.largest[[2]string(tokens[len(tokens)-2:])]
+	} else if len(tokens) == 1 {
+		return s.largest[[2]string{1: tokens[0]}]
 	}
 	return 0
 }
 
 // place is where a value is in the file.
 type place struct {
-	depth, pointer int  // its levels, and the length of its JSON Pointer
-	isMap          bool // see mapsOfSchemas
-	isData         bool // see notSchemas; only a $ref makes it a schema
+	depth, pointer int    // its levels, and the length of its JSON Pointer
+	base           int    // the length of the ids around it, against which the library resolves each reference
+	parent         string // the name of the value that contains it
+	isMap          bool   // see mapsOfSchemas
+	isData         bool   // see notSchemas; only a $ref makes it a schema
 }
 
 // walk returns the work that the value causes if it is a schema.
 func (s *survey) walk(v value, name string, at place) (work int64) {
 	own := int64(150)
-	inner := place{depth: at.depth + 1, isData: at.isData}
+	inner := place{depth: at.depth + 1, base: at.base, parent: name, isData: at.isData}
 	switch v := v.(type) {
 	case bool:
 		if name != "additionalProperties" {
 			own = s.noteSchema(at)
 		}
 	case string:
-		own += 40 * int64(len(v))
+		own += 1000 + 40*int64(len(v))
 	case []value:
 		s.tuples = s.tuples || name == "items" && !at.isData
 		for i, item := range v {
@@ -109,7 +117,7 @@ func (s *survey) walk(v value, name string, at place) (work int64) {
 		}
 	case object:
 		if own = s.noteSchema(at); !at.isMap {
-			s.noteKeywords(v, at)
+			inner.base += s.noteKeywords(v, at)
 		}
 		for _, field := range sortedKeys(v) {
 			inner.pointer = at.pointer + 1 + 3*len(field)
@@ -124,7 +132,9 @@ func (s *survey) walk(v value, name string, at place) (work int64) {
 	if !at.isData {
 		s.work += own
 	}
-	s.largest[name] = max(s.largest[name], work+own)
+	for _, key := range [][2]string{{at.parent, name}, {1: name}} {
+		s.largest[key] = max(s.largest[key], work+own)
+	}
 	return work + own
 }
 
@@ -141,10 +151,11 @@ func (s *survey) noteSchema(at place) (work int64) {
 	} else {
 		s.schemas++
 	}
-	return int64(14_000 + 400*at.depth + (20+at.depth)*at.pointer)
+	return int64(14_000 + 400*at.depth + (20+at.depth)*at.pointer + at.base*(100+at.base/4))
 }
 
-func (s *survey) noteKeywords(o object, at place) {
+// noteKeywords returns the length of the object's id.
+func (s *survey) noteKeywords(o object, at place) int {
 	for _, keyword := range []string{"$ref", "$dynamicRef", "$recursiveRef"} {
 		if ref, is := o[keyword].(string); is {
 			s.refs[ref] = true
@@ -157,22 +168,30 @@ func (s *survey) noteKeywords(o object, at place) {
 		s.oldDraft = true
 	}
 	id, is := o["$id"].(string)
-	if !is {
-		if id, is = o["id"].(string); is && s.oldDraft {
-			s.resources[id] = ""
-		}
-		return
+	if !is && s.oldDraft {
+		id, is = o["id"].(string)
 	}
-	if s.work > maxCompileWork {
-		return
+	if !is || s.work > maxCompileWork {
+		return 0
 	}
-	key := keyOf(o)
-	s.work += 30 * int64(len(key))
-	if first, known := s.resources[id]; !known {
+	m := unmetered()
+	key := string(digest(appendKey(nil, withoutAnnotations(o), m)))
+	s.work += 2 * m.used
+	if first, known := s.resources[id]; !known && !at.isData {
 		s.resources[id] = key
-	} else if first == key && !at.isData {
+	} else if first == key && !at.isData && o["$id"] == id {
 		s.repeatedID = append(s.repeatedID, o)
 	} else { // it is relative, and may be another resource
 		s.resources[fmt.Sprint(len(s.resources), " ", id)] = key
 	}
+	return len(id)
+}
+
+// describing has the keywords in which the copies of a named type may differ.
+var describing = []string{"title", "description", "default", "examples", "deprecated", "readOnly", "writeOnly"}
+
+func withoutAnnotations(o object) object {
+	o = maps.Clone(o)
+	maps.DeleteFunc(o, func(keyword string, _ value) bool { return slices.Contains(describing, keyword) })
+	return o
 }

@@ -55,14 +55,6 @@ func (t *Table) With(r api.SchemaRecord) *Table {
 	return next
 }
 
-// Publish makes the table the registry's.
-func (t *Table) Publish(to *Registry) {
-	if len(t.named) == 0 {
-		t = nil
-	}
-	to.Store(t)
-}
-
 // Named returns the schema with the name, or nil.
 func (t *Table) Named(name string) *Version { return t.named[name] }
 
@@ -107,7 +99,10 @@ func (t *Table) File(v *Version) (*File, *api.Error) {
 // Admit returns why an append's events do not fit the version, or nil. It counts a violation, and does only that if
 // the version warns. It adds its work to that of the request.
 func (t *Table) Admit(request *Checker, v *Version, events []api.NewEvent) *api.Error {
-	if request.exhausted() {
+	if request.exhausted() && v.Warn { // it is not known to fit
+		v.violations.Add(1)
+		return nil
+	} else if request.exhausted() {
 		return api.ErrOverloaded.With("the earlier appends of the request have used up its time for schema %s; "+
 			"nothing was written; send this one again", v.Name)
 	}
@@ -134,5 +129,23 @@ func (t *Table) Admit(request *Checker, v *Version, events []api.NewEvent) *api.
 	return err
 }
 
-// Registry holds a node's present Table, or nil while that is empty.
-type Registry = atomic.Pointer[Table]
+// Registry holds a node's present Table. The zero value is empty.
+type Registry struct {
+	table    atomic.Pointer[Table]
+	position atomic.Uint64
+}
+
+// Publish replaces the table. position is that of its last change in the configuration.
+func (r *Registry) Publish(t *Table, position uint64) {
+	if len(t.named) == 0 {
+		t = nil
+	}
+	r.table.Store(t)
+	r.position.Store(position)
+}
+
+// Table returns nil while there is no schema.
+func (r *Registry) Table() *Table { return r.table.Load() }
+
+// Position returns the one that was published last.
+func (r *Registry) Position() uint64 { return r.position.Load() }

@@ -121,9 +121,7 @@ func (f fault) violation(file *File, data value) *Violation {
 		values := new(valueSet)
 		for _, other := range append([]fault{f}, f.others...) {
 			if t := other.guards().(wrongTag); t.name == tag.name {
-				for _, v := range t.to.values.list[:min(len(t.to.values.list), 9)] {
-					values.add(v)
-				}
+				values.add(t.to.values.first()...)
 			}
 		}
 		return file.violation(append(path, step{token: tag.name}), "enum", mustBeIn(values))

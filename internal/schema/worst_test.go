@@ -47,6 +47,9 @@ func worstCases() []worstCase {
 	return []worstCase{
 		{"an order of 1 MB", fileOf(order), orderOf(13_500), ""},
 		{"base64 of 1 MB", fileOf(`{"pattern":"^$|^(?:[0-9a-zA-Z+/]{4})*(?:[0-9a-zA-Z+/]{2}==|[0-9a-zA-Z+/]{3}=)?$"}`), text, ""},
+		{"a lookbehind", fileOf(`{"pattern":"^[a-z ]+(?<!\\s)$"}`), text[:400_000] + `"`, ""},
+		{"a large tag", withDefs(`"a":{"oneOf":[` + repeated(`{"properties":{"k":{"$ref":"#/$defs/b"}}}`, 1400) +
+			`]},"b":{"const":"` + strings.Repeat("x", 380_000) + `"}`), `{"k":"a"}`, "enum"},
 		{"50,000 numbers", fileOf(`{"items":{"type":"number","minimum":0}}`), "[" + numbered("%d.25", 50_000) + "]", ""},
 		{"colliding items", fileOf(`{"uniqueItems":true}`), "[" + collisions(15_000) + "]", ""},
 		{"recursive alternatives", withDefs(`"a":{"anyOf":[` + repeated(`{"type":"array","items":`+self+`}`, 2) + `]}`),
@@ -109,6 +112,9 @@ func worstFiles() map[string]func(n int) string {
 				numbered(`"E%d":`+order, n) + `}}`
 		},
 		"ids": func(n int) string { return fileOf(`{"anyOf":[` + numbered(`{"$id":"urn:x:%d"}`, n) + `]}`) },
+		"long ids": func(n int) string {
+			return fileOf(`{"$id":"https://example.com/` + long + `/","anyOf":[` + numbered(`{"$id":"%d"}`, n) + `]}`)
+		},
 		"hidden definitions": func(n int) string {
 			return `{"properties":{` + numbered(`"E%[1]d":{"$ref":"#/default/%[1]d"}`, n) + `},"default":{` +
 				numbered(`"%d":{"allOf":[{},{},{}]}`, n) + `}}`
@@ -154,7 +160,8 @@ func TestFilesHaveLimits(t *testing.T) {
 	files := worstFiles()
 	mustCompile(t, files["models"](300))
 	for name, n := range map[string]int{
-		"fields": 8000, "models": 600, "ids": 3000, "hidden definitions": 1500, "deep": 5000, "long names": 200,
+		"fields": 8000, "models": 600, "ids": 3000, "long ids": 500, "hidden definitions": 1500, "deep": 5000,
+		"long names": 200,
 		"collisions": 500, "repetitions": 200, "letters": 500, "folding": 50, "groups": 5000,
 	} {
 		if _, err := Compile([]byte(files[name](n))); err == nil || !strings.Contains(err.Description, " too ") {

@@ -19,7 +19,7 @@ type schemaCheck struct {
 
 // misfit refuses an append that does not fit the store's schema. work counts for the whole request.
 func (s *writer) misfit(a *Append, work *schema.Checker) *api.Error {
-	table := s.host.Schemas.Load()
+	table := s.host.Schemas.Table()
 	if table == nil {
 		return nil
 	}

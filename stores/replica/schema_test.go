@@ -21,9 +21,9 @@ func TestARetryAcrossAChangeOfSchema(t *testing.T) {
 	if err := s.Begin(text("under way"), func(_ any, err *api.Error) { answered <- err }); err != nil {
 		t.Fatal(err)
 	}
-	schema.NewTable().With(api.SchemaRecord{
+	s.host.Schemas.Publish(schema.NewTable().With(api.SchemaRecord{
 		Name: "s", Stores: []string{"*"}, Schema: []byte(`{"properties":{"T":{"type":"integer"}}}`),
-	}).Publish(s.host.Schemas)
+	}), 1)
 
 	if _, err := s.Append(text("under way")); !errors.Is(err, api.ErrRateLimited) {
 		t.Errorf("a retry while its first try is under way: %v", err)

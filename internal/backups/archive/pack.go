@@ -82,8 +82,11 @@ var (
 )
 
 func packJSON[T Index | ConfigChange](v *T) ([]byte, error) {
-	raw, err := json.Marshal(v)
-	return encoder().EncodeAll(raw, nil), err
+	var raw bytes.Buffer
+	e := json.NewEncoder(&raw)
+	e.SetEscapeHTML(false) // a schema keeps its bytes
+	err := e.Encode(v)
+	return encoder().EncodeAll(raw.Bytes(), nil), err
 }
 
 // Write writes the object, with the Data of its sections. config may be nil.

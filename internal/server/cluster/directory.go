@@ -54,8 +54,8 @@ type Config struct {
 	// this one waits to be let in.
 	Guarded   func() bool
 	OnGuarded func()
-	// Users and Config return the values for those fields of Hello. They may be nil.
-	Users, Config func() uint64
+	// Users, Schemas and Config return the values for those fields of Hello. They may be nil.
+	Users, Schemas, Config func() uint64
 	// OnMember is called, in order, when another member comes up or goes down. It must not block.
 	OnMember func(Change)
 	// OnHeard is called when a server's hellos start to arrive or name another address, so that Resolve has a
@@ -86,6 +86,7 @@ type Directory struct {
 	sent      atomic.Pointer[configsvc.DiskUse] // the use of the data disk in the last hello that was sent
 	refuted   atomic.Uint64                     // see RefuteUsers
 	config    atomic.Uint64                     // see ConfigElsewhere
+	schemas   atomic.Uint64                     // see SchemasElsewhere
 	users     atomic.Uint64                     // see UsersElsewhere
 	news      chan struct{}                     // capacity 1; signalled by Announce
 	reached   chan struct{}                     // capacity 1; signalled by Look

@@ -75,6 +75,8 @@ type Hello struct {
 	Guarded bool `json:"guarded,omitempty"`
 	// Users is the position of the last change of the users that the node knows.
 	Users uint64 `json:"users,omitempty"`
+	// Schemas is the same for schemas.
+	Schemas uint64 `json:"schemas,omitempty"`
 	// Config is the last index that the node has applied of the config store's log.
 	Config uint64 `json:"config,omitempty"`
 	// Admins is a digest of the public keys of --admin; see AdminsMark.

@@ -252,6 +252,9 @@ func (d *Directory) hello() Hello {
 	if d.cfg.Guarded != nil {
 		h.Guarded = d.cfg.Guarded()
 	}
+	if d.cfg.Schemas != nil {
+		h.Schemas = d.cfg.Schemas()
+	}
 	if d.cfg.Users != nil {
 		h.Users = d.cfg.Users()
 	}

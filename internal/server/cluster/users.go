@@ -21,6 +21,9 @@ func (d *Directory) RefuteUsers(position uint64) { d.refuted.Store(position) }
 // ConfigElsewhere returns the highest Hello.Config of the other voters that are up.
 func (d *Directory) ConfigElsewhere() uint64 { return d.config.Load() }
 
+// SchemasElsewhere returns the highest Hello.Schemas of the other voters that are up.
+func (d *Directory) SchemasElsewhere() uint64 { return d.schemas.Load() }
+
 // knownUsers follows the Hello.Users of a node.
 type knownUsers struct {
 	settled, next uint64    // settled has been known for usersTravel at least
@@ -37,12 +40,14 @@ func (k knownUsers) after(position uint64, now time.Time) knownUsers {
 }
 
 func (d *Directory) noteUsersLocked() {
-	newest, furthest := d.users.Load(), uint64(0)
+	newest, furthest, schemas := d.users.Load(), uint64(0), uint64(0)
 	for _, id := range d.votersLocked() {
 		if s := d.seen[id]; s.up && !s.hello.Apart && !s.hello.Back && !d.partedLocked(s.hello) {
 			newest, furthest = max(newest, s.users.settled), max(furthest, s.hello.Config)
+			schemas = max(schemas, s.hello.Schemas)
 		}
 	}
 	d.users.Store(newest)
+	d.schemas.Store(schemas)
 	d.config.Store(furthest)
 }

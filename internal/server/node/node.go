@@ -138,7 +138,8 @@ func (n *Node) listen() (err error) {
 		Patrol: n.patrol, Disk: n.shortDisk, Now: cfg.Now,
 		OnHeard: func(serverID string) { n.raft.Heard(serverID) }, Guarded: n.reportsGuarded,
 		OnGuarded: func() { n.bus.Server.Guard() }, Users: n.usersAt.Load, OnFatal: cfg.OnFatal,
-		Config: n.configApplied,
+		Schemas: n.schemas.Position,
+		Config:  n.configApplied,
 		// The refused node may have connected before its version was known.
 		OnRefused: func(id string) { n.raft.Disconnect(id) },
 		Lags:      func() map[string]time.Duration { return n.raft.ReaderLags() },

@@ -304,7 +304,7 @@ func (n *Node) Backups() []api.BackupStatus {
 // Violations returns how many appends have not fitted each schema at this node.
 func (n *Node) Violations() map[string]uint64 {
 	counts := map[string]uint64{}
-	if table := n.schemas.Load(); table != nil {
+	if table := n.schemas.Table(); table != nil {
 		for _, v := range table.All() {
 			counts[v.Name] = v.Violations()
 		}

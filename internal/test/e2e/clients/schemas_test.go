@@ -11,7 +11,7 @@ import (
 )
 
 const shopSchema = `{"additionalProperties":false,"properties":{"Placed":{"type":"object","description":"A <b>sale.",` +
-	`"properties":{"total":{"type":"integer","description":"In cents."}}}}}`
+	`"properties":{"total":{"type":"integer","description":"In cents."},"Total":{}}}}}`
 
 // TestEveryFormOfAnAppendIsChecked at a node that does not lead, over NATS and HTTP.
 func TestEveryFormOfAnAppendIsChecked(t *testing.T) {
@@ -86,7 +86,9 @@ func TestSchemaCommands(t *testing.T) {
 		"Old 1 t-b 4 the schema does not allow", "Checked 5 events in 2 stores; misfits: 3.")
 	sh.PasteSaying(`quorate schema check 't-*' open.yaml`, "did you mean required?", "without naming them: Old (1)")
 	sh.PasteSaying(`! quorate schema check 'tenant-*' v0.json; ! quorate --creds signup.creds schema check t-a v0.json`,
-		"nothing was checked", "it is unknown whether all events fit")
+		"nothing was checked", "could not be read to the end")
+	sh.PasteSaying(`quorate --creds a.creds schema check t-a v0.json; ! quorate --creds a.creds schema check 't-*' v0.json`,
+		"may not see every store")
 
 	sh.PasteSaying(`quorate schema put shop v0.json --store 't-*' --plan; ! quorate schema get shop
 		! quorate schema put shop v0.json; ! quorate --creds a.creds schema put shop v0.json --store t-a
@@ -115,11 +117,12 @@ func TestSchemaCommands(t *testing.T) {
 
 	// An import is checked, and a copy and a restore are not.
 	sh.PasteSaying(`quorate export t-b b.ndjson; quorate store create t-d; ! quorate import t-d b.ndjson
-		quorate store copy t-b t-copy`, "schema_violation")
+		quorate store copy t-b t-copy`, "schema_violation", "line 2")
 	sh.PasteSaying(`quorate schema put gone v0.json --store other; quorate backup --all log --keep-for 1d
 		quorate schema delete gone; quorate schema put shop text.json --force --warn; quorate backup --all log --keep-for 1d
 		quorate $FRESH restore --all log; quorate $FRESH restore --all log; quorate $FRESH schema list | tr -s ' '
-		! quorate $FRESH append t-b o Placed '{"total":4}'`, "2 schemas", "shop 0 warn", "schema trial")
+		quorate $FRESH schema put trial text.json; ! quorate $FRESH append t-b o Placed '{"total":4}'`,
+		"is unchanged", "2 schemas", "shop 0 warn", "schema trial")
 	sh.PasteSaying(`quorate schema history gone | tr -s ' '; quorate schema get shop 0; ! quorate schema get shop 2`,
 		"gone 1 deleted", "gone 0 refuse", `"type": "integer"`, "has no version 2")
 }

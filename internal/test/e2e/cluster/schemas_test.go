@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -214,5 +215,26 @@ func TestASchemaReachesSleepersAndAbsentNodes(t *testing.T) {
 		writer.Go(func() { refuses(there, "t-alone", 1) })
 		away.Start()
 		writer.Wait()
+	})
+}
+
+// TestANodeThatLacksASchemaRefusesAppends: it returns and hears of the schema, which cannot reach it.
+func TestANodeThatLacksASchemaRefusesAppends(t *testing.T) {
+	t.Parallel()
+	c, cl := startStuck(t)
+	c.Nodes[0].Kill()
+	put := atLeast(1)
+	put.Stores = []string{"s"}
+	e2e.Succeeds(t)(cl.PutSchema(e2e.Patiently(t), "numbers", put))
+	c.Nodes[0].Start()
+	nc := c.Nodes[1].Connect()
+	testcluster.Eventually(t, "the node says what it lacks", func() error {
+		_, err := e2e.Request[api.AppendResponse](t, nc, "es.s.write.append.a", `{"events":[{"type":"N","data":0}]}`)
+		if err == nil {
+			t.Fatal("an event that does not fit is written")
+		} else if !strings.Contains(err.Description, "a change of a schema has not reached it") {
+			return err
+		}
+		return nil
 	})
 }

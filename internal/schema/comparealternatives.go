@@ -1,0 +1,153 @@
+package schema
+
+import (
+	"slices"
+
+	"github.com/santhosh-tekuri/jsonschema/v6"
+)
+
+// unionKeyword returns anyOf or oneOf if s consists of that, and otherwise "".
+func unionKeyword(s *subschema) string {
+	if len(s.asserts) == 1 && s.values == nil && (s.asserts[0] == "anyOf" || s.asserts[0] == "oneOf") {
+		return s.asserts[0]
+	}
+	return ""
+}
+
+// asAlternative returns s as the only alternative of a union, if the other is a union and s is none.
+func asAlternative(s, other *subschema) *subschema {
+	keyword := unionKeyword(other)
+	if keyword == "" || s.under("anyOf", "oneOf") != nil {
+		return s
+	}
+	return &subschema{
+		Schema: &jsonschema.Schema{Required: other.Required}, asserts: other.asserts, kinds: anyKind,
+		edges: []edge{{keyword: keyword, to: s}},
+	}
+}
+
+// alternatives finds a successor for each old alternative, in any order. A new one is allowed if readers can tell it
+// from the others, like a new value of an enum.
+func (c *comparison) alternatives(p pair, at spot, keyword string) {
+	was, is := p.old.under(keyword), p.next.under(keyword)
+	isTold := func(a, b edge) bool { return c.differ(a.to, b.to, setOf(p.next.Required)) }
+	distinct := true
+	for i := 0; keyword == "oneOf" && i < len(is); i++ {
+		distinct = distinct && !slices.ContainsFunc(is[:i], func(other edge) bool { return !isTold(other, is[i]) })
+	}
+	if was == nil || is == nil || p.exact || !distinct {
+		c.lists(p, at, true, keyword)
+		return
+	}
+	was = slices.DeleteFunc(was, func(e edge) bool { return c.kinds.of(e.to) == 0 })
+	taken := make([]bool, len(is))
+	for i, old := range was {
+		found, likely := false, -1
+		for n := 0; n < len(is) && !found; n++ {
+			if j := (i + n) % len(is); !c.differ(old.to, is[j].to, nil) {
+				if found = c.try(c.part, pair{old: old.to, next: is[j].to}, at); found || likely < 0 {
+					likely = j
+				}
+			}
+		}
+		if likely < 0 {
+			c.add(at, "loses an alternative of %s", keyword)
+		} else if taken[likely] = true; !found {
+			c.part(pair{old: old.to, next: is[likely].to}, at) // it gives the reasons
+		}
+	}
+	for j, next := range is {
+		if !taken[j] && next.to.resolved().values == nil &&
+			slices.ContainsFunc(was, func(old edge) bool { return !isTold(old, next) }) {
+			c.add(at, "gets an alternative of %s that readers cannot tell from an earlier one", keyword)
+		}
+	}
+}
+
+// differ reports whether no value fits both, as their JSON types, values or tags show. A tag counts if one of the two
+// requires it, or it is among the required names. If those are nil, every tag counts.
+func (c *comparison) differ(a, b *subschema, required map[string]bool) bool {
+	a, b = a.resolved(), b.resolved()
+	c.meter.charge(workPerValue + workPerField*len(required))
+	common := c.kinds.of(a) & c.kinds.of(b)
+	if common == 0 || a.values != nil && b.values != nil && !c.overlap(a.values, b.values) {
+		return true
+	}
+	own, theirs := c.tagsOf(a), c.tagsOf(b)
+	for name, values := range own.values {
+		c.meter.charge(workPerField)
+		if common == kindObject && theirs.values[name] != nil && !c.overlap(values, theirs.values[name]) &&
+			(required == nil || required[name] || own.required[name] || theirs.required[name]) {
+			return true
+		}
+	}
+	return false
+}
+
+// tagSet has what is known of an object's fields, from all that applies to it.
+type tagSet struct {
+	values   map[string]*valueSet // of the fields that have one of a few values
+	required map[string]bool
+}
+
+func (c *comparison) tagsOf(s *subschema) tagSet {
+	tags, known := c.tags[s]
+	if known {
+		return tags
+	}
+	tags = tagSet{map[string]*valueSet{}, setOf(s.Required)}
+	merge := func(other tagSet) {
+		c.meter.charge(2 * workPerField * (1 + len(other.values) + len(other.required)))
+		for name, values := range other.values {
+			if own := tags.values[name]; own == nil || len(values.list) < len(own.list) {
+				tags.values[name] = values
+			}
+		}
+		for name := range other.required {
+			tags.required[name] = true
+		}
+	}
+	for _, e := range s.tags() {
+		tags.values[e.name] = e.to.values
+	}
+	for _, e := range s.under("$ref", "allOf") {
+		merge(c.tagsOf(e.to))
+	}
+	for _, keyword := range []string{"anyOf", "oneOf"} {
+		if choices := s.under(keyword); choices != nil {
+			merge(c.commonTags(choices))
+		}
+	}
+	c.tags[s] = tags
+	return tags
+}
+
+// commonTags returns what holds for each of the alternatives.
+func (c *comparison) commonTags(choices []edge) tagSet {
+	first, common := c.tagsOf(choices[0].to), tagSet{map[string]*valueSet{}, map[string]bool{}}
+	for name := range first.values {
+		all, isRequired := new(valueSet), true
+		for _, e := range choices {
+			tags := c.tagsOf(e.to)
+			if c.meter.charge(workPerValue); all != nil && tags.values[name] != nil {
+				c.meter.charge(workPerValue * len(tags.values[name].list))
+				all.add(tags.values[name].list...)
+			} else {
+				all = nil
+			}
+			isRequired = isRequired && tags.required[name]
+		}
+		if all != nil {
+			common.values[name] = all
+		}
+		if isRequired {
+			common.required[name] = true
+		}
+	}
+	return common
+}
+
+func (c *comparison) overlap(a, b *valueSet) bool {
+	c.meter.charge(workPerField * len(a.list))
+	return slices.ContainsFunc(a.list, func(m member) bool { return b.keys[m.key] })
+}

@@ -1,0 +1,110 @@
+package schema
+
+import "slices"
+
+// surroundings are the old subschemas that apply to one value. A field that is new in one of them is no new field if
+// another has it.
+type surroundings struct {
+	*comparison
+	all []*subschema
+}
+
+// surroundingsOf leaves out the alternatives beside one through which the value was reached.
+func (c *comparison) surroundingsOf(at spot) surroundings {
+	x, seen := surroundings{comparison: c}, map[*subschema]bool{}
+	isOnPath := func(e edge) bool { return slices.Contains(at.around, e.to.resolved()) }
+	var add func(s *subschema)
+	add = func(s *subschema) {
+		if s = s.resolved(); seen[s] {
+			return
+		}
+		c.meter.charge(workPerValue + 40*len(s.edges))
+		seen[s], x.all = true, append(x.all, s)
+		hasChosen := slices.ContainsFunc(s.under("anyOf", "oneOf"), isOnPath)
+		for _, e := range s.edges {
+			if e.inPlace() && (!hasChosen || e.keyword != "anyOf" && e.keyword != "oneOf" || isOnPath(e)) {
+				add(e.to)
+			}
+		}
+	}
+	for _, s := range append(at.around[:1:1], at.beside...) {
+		add(s)
+	}
+	return x
+}
+
+func (x surroundings) without(s *subschema) surroundings {
+	x.all = slices.DeleteFunc(slices.Clone(x.all), func(other *subschema) bool { return other == s })
+	return x
+}
+
+// with returns the spot with the subschemas beside its own.
+func (at spot) with(all []*subschema, own *subschema) spot {
+	for _, s := range all {
+		if s != own && !s.isAnything() && !slices.Contains(at.beside, s.resolved()) {
+			at.beside = append(at.beside, s.resolved())
+		}
+	}
+	return at
+}
+
+// collect returns the subschemas that admit something, of the edges that apply.
+func (x surroundings) collect(applies func(s *subschema, e edge) bool) (found []*subschema) {
+	for _, s := range x.all {
+		x.meter.charge(workPerField + 4*len(s.edges))
+		for _, e := range s.edges {
+			if applies(s, e) && !e.to.isNothing() {
+				x.meter.charge(workPerField + len(found))
+				found = append(found, e.to)
+			}
+		}
+	}
+	return found
+}
+
+func (x surroundings) matches(p *pattern, name string) bool {
+	x.meter.charge(workPerObject + 10*(len(p.source)+len(p.prog.Inst)))
+	return newMatcher(p, x.meter).MatchString(name)
+}
+
+// ofField returns what declares the field, or has rules for it.
+func (x surroundings) ofField(name string) []*subschema {
+	return x.collect(func(s *subschema, e edge) bool {
+		switch e.keyword {
+		case "properties":
+			return e.name == name
+		case "patternProperties":
+			return x.matches(e.pattern, name)
+		case "additionalProperties", "unevaluatedProperties":
+			return s.Properties[name] == nil && !e.to.isAnything()
+		}
+		return false
+	})
+}
+
+// ofFields returns what may apply to the fields that match the pattern, or to any if it is nil.
+func (x surroundings) ofFields(p *pattern) []*subschema {
+	return x.collect(func(_ *subschema, e edge) bool {
+		return e.keyword == "properties" && (p == nil || x.matches(p, e.name)) ||
+			e.keyword == "patternProperties" || e.keyword == "additionalProperties"
+	})
+}
+
+func (x surroundings) ofItems() []*subschema {
+	return x.collect(func(_ *subschema, e edge) bool {
+		return e.keyword == "items" || e.keyword == "prefixItems" || e.keyword == "contains"
+	})
+}
+
+// needs reports whether the field is required, always or together with another.
+func (x surroundings) needs(name string) bool {
+	return slices.ContainsFunc(x.all, func(s *subschema) bool {
+		for given, needed := range s.DependentRequired {
+			if x.meter.charge(workPerField + 10*len(needed)); given == name || slices.Contains(needed, name) {
+				return true
+			}
+		}
+		x.meter.charge(10 * len(s.Required))
+		return slices.Contains(s.Required, name)
+	})
+}
