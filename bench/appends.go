@@ -3,24 +3,29 @@ package main
 import (
 	"context"
 	"fmt"
+	"slices"
 )
 
-// busy is the number of stores in the rows that measure all systems in turn. The read benchmarks use the next
-// store after these.
+// busy is the number of stores in the rows that measure all systems in turn. The read benchmarks use the
+// stores after these.
 const busy = 64
 
 // appendRow returns the report row for a measurement of append throughput.
-func appendRow(topic string, clients, stores, size int) *result {
-	r := newResult(topic, fmt.Sprintf("%s, %s, %s", count(clients, "client"), count(stores, "store"), bytesOf(size)),
+func appendRow(topic string, clients, stores int, d data) *result {
+	r := newResult(topic, fmt.Sprintf("%s, %s, %s", count(clients, "client"), count(stores, "store"), d),
 		"acknowledged appends/s")
 	switch {
-	case size != 256:
+	case d == data{size: 4096} && stores == 1:
+		r.goal(atLeast(1.1, nameAlways))
+	case d.size != 256:
 	case clients == 1 && stores == 1:
-		r.goal(atLeast(2, nameAlways))
+		r.goal(atLeast(2, nameAlways), atLeast(0.85, nameGapless))
 	case clients == 64 && stores == 1:
 		r.goal(atLeast(2, nameAlways), atLeast(1, nameDefault))
 	case clients == 64 && stores == busy:
 		r.goal(atLeast(4, nameAlways), atLeast(1.3, nameDefault))
+	case stores > busy:
+		r.goal(atLeast(1, nameGapless))
 	}
 	return r
 }
@@ -52,17 +57,23 @@ func thousands(n int) string {
 // the essential ones.
 var appendCases = []struct {
 	clients, stores, size int
-	quick                 bool
+	quick, random         bool
 }{
-	{1, 1, 256, true}, {16, 1, 256, false}, {64, 1, 256, true}, {256, 1, 256, false}, {64, busy, 256, true},
-	{64, 1, 4096, false}, {64, busy, 4096, false},
+	{clients: 1, stores: 1, size: 256, quick: true},
+	{clients: 16, stores: 1, size: 256},
+	{clients: 64, stores: 1, size: 256, quick: true},
+	{clients: 256, stores: 1, size: 256},
+	{clients: 64, stores: busy, size: 256, quick: true},
+	{clients: 64, stores: 1, size: 4096},
+	{clients: 64, stores: 1, size: 4096, random: true},
+	{clients: 64, stores: busy, size: 4096},
 }
 
 // together measures the rows that need all systems at once: one system is under load while the others are idle.
 func (b *bench) together(ctx context.Context) {
 	var rows []*result
 	for _, k := range appendCases {
-		rows = append(rows, appendRow(topicAppends, k.clients, k.stores, k.size))
+		rows = append(rows, appendRow(topicAppends, k.clients, k.stores, data{k.size, k.random}))
 	}
 	floors := []*result{floorRow(1), floorRow(64)}
 	nears := make([]*result, len(nearCases))
@@ -74,13 +85,19 @@ func (b *bench) together(ctx context.Context) {
 		services[i] = serviceRow(k.callers)
 	}
 	rows = append(append(append(rows, floors...), nears...), services...)
-	read := newReadRows(b.events)
-	if !b.wanted(append(read.all(), rows...)...) {
+	reads, every := newReadRows(b.events), slices.Clone(rows)
+	if b.quick {
+		reads = reads[:1]
+	}
+	for _, r := range reads {
+		every = append(every, r.all()...)
+	}
+	if !b.wanted(every...) {
 		return
 	}
 	for _, s := range b.start(ctx, b.systems...) {
-		b.progress("%s: making %d stores", s.name(), busy+1)
-		if err := notLeft(makeStores(ctx, s, 0, busy+1, 4)); err != nil {
+		b.progress("%s: making %d stores", s.name(), busy+len(reads))
+		if err := notLeft(makeStores(ctx, s, 0, busy+len(reads), 4)); err != nil {
 			b.drop(s, fmt.Errorf("making stores: %w", err))
 		}
 	}
@@ -88,7 +105,8 @@ func (b *bench) together(ctx context.Context) {
 		if !b.quick || k.quick {
 			b.measure(ctx, b.systems, rows[i], func(s system) (float64, error) {
 				return load(ctx, s, rows[i], workload{
-					clients: k.clients, stores: k.stores, size: k.size, half: k.stores == 1 && k.size == 256,
+					clients: k.clients, stores: k.stores, size: k.size, random: k.random,
+					half: k.stores == 1 && k.size == 256,
 				}, b.slice)
 			})
 		}
@@ -111,7 +129,9 @@ func (b *bench) together(ctx context.Context) {
 			beside(nears[i], func(q *quorate) system { return near{q} }, k.clients, k.stores)
 		}
 	}
-	b.reading(ctx, read)
+	for _, r := range reads {
+		b.reading(ctx, r)
+	}
 	b.stop()
 }
 

@@ -68,11 +68,11 @@ func TestGoalsOfRows(t *testing.T) {
 		row  *result
 		want string
 	}{
-		{appendRow(topicAppends, 1, 1, 256), "≥ 2× JetStream, sync always"},
-		{appendRow(topicAppends, 64, 1, 256), "≥ 2× JetStream, sync always; ≥ 1× JetStream, default"},
-		{appendRow(topicAppends, 64, 64, 256), "≥ 4× JetStream, sync always; ≥ 1.3× JetStream, default"},
-		{appendRow(topicAppends, 64, 64, 4096), ""},
-		{newReadRows(10).whole, "≥ 1× JetStream, default"}, {newReadRows(10).disk, "≤ 512"},
+		{appendRow(topicAppends, 1, 1, data{size: 256}), "≥ 2× JetStream, sync always; ≥ 0.85× PostgreSQL, gapless"},
+		{appendRow(topicAppends, 64, 1, data{size: 256}), "≥ 2× JetStream, sync always; ≥ 1× JetStream, default"},
+		{appendRow(topicAppends, 64, 64, data{size: 256}), "≥ 4× JetStream, sync always; ≥ 1.3× JetStream, default"},
+		{appendRow(topicAppends, 64, 64, data{size: 4096}), ""},
+		{newReadRows(10)[0].whole, "≥ 1× JetStream, default"}, {newReadRows(10)[0].disk, "≤ 512"},
 		{many.idle, "≤ 0.05"}, {many.memory, "≤ 150"},
 		{many.most, "≤ 1.5; > 1× JetStream, sync always; > 1× JetStream, default"},
 		{big.against, "≥ 0.9"}, {big.ready, "≤ 2"}, {big.disk, "≤ 512"},
@@ -124,7 +124,7 @@ func sample() *report {
 	}
 	a := newResult(topicAppends, "a < b", "x/s").goal(atLeast(2, nameAlways), atLeast(100, ""))
 	a.Values = map[string][]float64{nameQuorate: {4, 6}, nameAlways: {2, 3}}
-	a.Costs[nameQuorate] = []cost{{100, 40}, {120, 44}, {300, 45}}
+	a.Costs[nameQuorate] = []cost{{100, 40, 50}, {120, 44, 70}, {300, 45, 200}}
 	a.Full[nameQuorate], a.Half[nameQuorate] = []delay{{1, 4}, {2, 5}, {3, 12}}, []delay{{0.5, 2}}
 	a.Errors[nameAlways] = 2
 	a.Failed[nameEtcd] = "it | broke"
@@ -142,7 +142,7 @@ func TestTables(t *testing.T) {
 	for _, want := range []string{
 		"### Appends\n\n![Appends, as bars](bench-appends.svg)\n",
 		"| a &lt; b | x/s | 5.00 | 2.50 (×2.00) **2 errors** | **failed** |\n",
-		"| a &lt; b | 120 + 44 | – | – |\n",
+		"| a &lt; b | 120 (70) + 44 | – | – |\n",
 		"| | Quorate | JetStream, sync always | etcd |\n|---|---|---|---|\n| a &lt; b | 2.00 / 5.00 | – | – |\n" +
 			"| a &lt; b, half the rate | 0.50 / 2.00 | – | – |\n",
 		"| time | s | 0.50 | 8.00 (×16.00) |\n\n| | unit | Quorate |\n|---|---|---|\n| own | s | 3.00 |\n",
@@ -261,7 +261,7 @@ func TestPictures(t *testing.T) {
 func TestTextsFit(t *testing.T) {
 	for _, rows := range [][]*result{
 		newManyRows(1000).all(), newSleepRows(100_000, 16).all(), newCycleRows().all(), newGrowRows(20_000).all(),
-		newBigRows(10_000_000).all(), newReadRows(300_000).all(), {appendRow(topicAppends, 64, 64, 256)},
+		newBigRows(10_000_000).all(), newReadRows(300_000)[0].all(), {appendRow(topicAppends, 64, 64, data{size: 256})},
 	} {
 		r := &report{Systems: []string{nameQuorate, nameAlways, nameDefault, nameEtcd}}
 		for _, row := range rows {

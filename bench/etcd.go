@@ -20,7 +20,8 @@ type etcd struct {
 	admin  *clientv3.Client
 }
 
-// keys is a counter that gives each append its own key, so that no key is put twice.
+// keys is a counter that gives each append its own key, so that no key is put twice. PostgreSQL's versions
+// come from it too.
 var keys atomic.Uint64
 
 func (e *etcd) name() string { return nameEtcd }

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -18,7 +17,7 @@ type workload struct {
 	node          int  // node of the first connection; later connections use the next nodes
 	first, stores int  // the first store, and the number of stores
 	size          int
-	payload       []byte // if it is nil, a text of size bytes
+	random        bool   // see data
 	half          bool   // also measure latency at half of the highest rate that was reached
 	during        func() // if set, measure while this runs instead of for a fixed time
 }
@@ -91,10 +90,7 @@ func (w workload) connect(s system) (conns []client, err error) {
 func (w workload) run(
 	ctx context.Context, s system, conns []client, length time.Duration, rate float64,
 ) (m measured, err error) {
-	payload := w.payload
-	if payload == nil {
-		payload = payloadOf(w.size)
-	}
+	events := data{w.size, w.random}.payloads()
 	var failed atomic.Int64
 	var lastErr atomic.Pointer[error]
 	var counting atomic.Bool
@@ -110,7 +106,7 @@ func (w workload) run(
 			for n := i; ctx.Err() == nil; n += w.clients {
 				began := pace.next(ctx)
 				try, stop := context.WithTimeout(ctx, 10*time.Second)
-				err := conn.append(try, w.first+n%w.stores, i, payload)
+				err := conn.append(try, w.first+n%w.stores, i, events.at(n))
 				stop()
 				switch {
 				case ctx.Err() != nil:
@@ -126,7 +122,7 @@ func (w workload) run(
 	}
 	wait(ctx, length/4) // until the load is steady
 	counting.Store(true)
-	began, nodes, own := time.Now(), s.nodes().cpu(), ownCPU()
+	began, nodes, own := time.Now(), s.nodes().cpuOfEach(), ownCPU()
 	if w.during != nil {
 		w.during()
 	} else {
@@ -134,7 +130,11 @@ func (w workload) run(
 	}
 	counting.Store(false)
 	lasted := time.Since(began)
-	nodes, own = s.nodes().cpu()-nodes, ownCPU()-own
+	own = ownCPU() - own
+	var together, busiest time.Duration
+	for i, cpu := range s.nodes().cpuOfEach() {
+		together, busiest = together+cpu-nodes[i], max(busiest, cpu-nodes[i])
+	}
 	cancel()
 	wg.Wait()
 	m.failed = failed.Load()
@@ -147,7 +147,8 @@ func (w workload) run(
 		return m, fmt.Errorf("no append was acknowledged in %s: %w", lasted.Round(time.Millisecond), err)
 	}
 	n := int64(len(all))
-	m.rate, m.cost, m.delay = float64(n)/lasted.Seconds(), cost{micros(nodes, n), micros(own, n)}, delayOf(all)
+	m.rate, m.delay = float64(n)/lasted.Seconds(), delayOf(all)
+	m.cost = cost{Nodes: micros(together, n), Clients: micros(own, n), Busiest: micros(busiest, n)}
 	return m, nil
 }
 
@@ -189,9 +190,3 @@ func delayOf(took []time.Duration) delay {
 
 // micros returns d divided by n, in microseconds.
 func micros(d time.Duration, n int64) float64 { return float64(d.Nanoseconds()) / 1e3 / float64(n) }
-
-// payloadOf returns a JSON text of the given size.
-func payloadOf(size int) []byte {
-	b := append([]byte(`"`), bytes.Repeat([]byte("payload "), size/8+1)...)
-	return append(b[:size-1], '"')
-}

@@ -29,6 +29,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
 // config holds the values of the flags.
@@ -212,6 +214,6 @@ func machine(c config) string {
 	return strings.Join([]string{
 		fmt.Sprintf("%d cores (%s)", runtime.NumCPU(), model), memory, "Linux " + out("uname", "-r"),
 		out("stat", "-f", "-c", "%T", c.dir), runtime.Version(), out(c.quorate, "--version"),
-		out(c.nats, "--version"), out(c.etcd, "--version"),
+		out(c.nats, "--version"), out(c.etcd, "--version"), "PostgreSQL " + testcluster.PostgresVersion(),
 	}, ", ")
 }

@@ -29,7 +29,7 @@ func newManyRows(stores int) manyRows {
 		idle:   newResult(topicStores, n+", idle: all three nodes", "cores").lower().note("after one append to each"),
 		memory: newResult(topicStores, n+", idle: resident memory of each node", "MB").lower().
 			note("the median of the three nodes"),
-		load: appendRow(topicAppends, 64, stores, 256).
+		load: appendRow(topicAppends, 64, stores, data{size: 256}).
 			note("each client writes to the stores in turn, and no other system runs"),
 		half: newResult(topicFailover, killed+"half accept writes", "s").lower(),
 		most: newResult(topicFailover, killed+"99 % accept writes", "s").lower().
@@ -92,7 +92,7 @@ func (b *bench) manyOf(ctx context.Context, s system, m manyRows) {
 		wait(ctx, b.rest)
 		m.idle.took(ctx, s, s.nodes().cores(ctx, b.idle), nil)
 		for _, mb := range s.nodes().memory(resident) {
-			m.memory.took(ctx, s, mb, nil)
+			m.memory.took(ctx, s, mb, forPostgres(s, "its many processes share their memory"))
 		}
 	}
 	if b.wanted(m.load) {
@@ -106,6 +106,10 @@ func (b *bench) manyOf(ctx context.Context, s system, m manyRows) {
 		}
 	}
 	rows := []*result{m.half, m.most, m.last, m.ready, m.caughtUp}
+	if err := forPostgres(s, noFailover); err != nil {
+		fail(ctx, s, err, append(rows, m.whole)...)
+		return
+	}
 	for range min(failovers, b.config.rounds) {
 		if !b.wanted(rows...) {
 			break

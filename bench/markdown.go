@@ -66,7 +66,8 @@ func tables(r *report) string {
 		}
 		costly := slices.DeleteFunc(slices.Clone(rows), func(row *result) bool { return len(row.Costs) == 0 })
 		if len(costly) > 0 {
-			b.WriteString("\nProcessor time per append, in microseconds, of the three nodes + of the clients:\n\n")
+			b.WriteString("\nProcessor time per append, in microseconds, of the three nodes (of the busiest) + " +
+				"of the clients:\n\n")
 			tableOf(&b, costly, r.Systems, "", func(row *result, system string) string {
 				return cmp.Or(row.costs(system), "–")
 			})

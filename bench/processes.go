@@ -106,15 +106,34 @@ func (p *processes) up() (nodes []int) {
 
 // cpu is the processor time that all nodes have used.
 func (p *processes) cpu() (sum time.Duration) {
+	for _, cpu := range p.cpuOfEach() {
+		sum += cpu
+	}
+	return sum
+}
+
+// cpuOfEach is the processor time that each node has used. It is 0 for a node that is down.
+func (p *processes) cpuOfEach() []time.Duration {
+	each := make([]time.Duration, len(p.cmds))
 	for _, i := range p.up() {
-		raw, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", p.cmds[i].Process.Pid))
-		if err != nil {
-			continue
-		}
-		f := strings.Fields(string(raw[strings.LastIndexByte(string(raw), ')')+1:]))
-		user, _ := strconv.Atoi(f[11])
-		sys, _ := strconv.Atoi(f[12])
-		sum += time.Duration(user+sys) * 10 * time.Millisecond
+		each[i] = cpuOfFamily(strconv.Itoa(p.cmds[i].Process.Pid))
+	}
+	return each
+}
+
+// cpuOfFamily is the processor time of a process and of its children, living or ended.
+func cpuOfFamily(pid string) (sum time.Duration) {
+	raw, err := os.ReadFile("/proc/" + pid + "/stat")
+	if err != nil {
+		return 0
+	}
+	for _, field := range strings.Fields(string(raw[strings.LastIndexByte(string(raw), ')')+1:]))[11:15] {
+		ticks, _ := strconv.Atoi(field)
+		sum += time.Duration(ticks) * 10 * time.Millisecond
+	}
+	children, _ := os.ReadFile("/proc/" + pid + "/task/" + pid + "/children")
+	for _, child := range strings.Fields(string(children)) {
+		sum += cpuOfFamily(child)
 	}
 	return sum
 }

@@ -34,19 +34,20 @@ type result struct {
 	Note              string
 }
 
-// cost is the processor time that one request took, in microseconds, on the three nodes and in the clients.
-type cost struct{ Nodes, Clients float64 }
+// cost is the processor time that one request took, in microseconds: on the three nodes, in the clients, and on
+// the busiest node alone, which bounds a system whose nodes have a machine each.
+type cost struct{ Nodes, Clients, Busiest float64 }
 
 // costs formats the median of each field of the system's costs. It returns "" if the row has no costs.
 func (r *result) costs(system string) string {
-	var nodes, clients []float64
+	var nodes, clients, busiest []float64
 	for _, c := range r.Costs[system] {
-		nodes, clients = append(nodes, c.Nodes), append(clients, c.Clients)
+		nodes, clients, busiest = append(nodes, c.Nodes), append(clients, c.Clients), append(busiest, c.Busiest)
 	}
 	if len(nodes) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("%.0f + %.0f", median(nodes), median(clients))
+	return fmt.Sprintf("%.0f (%.0f) + %.0f", median(nodes), median(busiest), median(clients))
 }
 
 // delays formats the median of each field of the delays. It returns "" if there are none.

@@ -4,29 +4,23 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
-	"strings"
 )
 
-// orderSchema describes orderOf600Bytes as Zod would.
-const orderSchema = `{"type":"object","additionalProperties":false,"required":["id","placed","currency","lines"],
+// orderSchema describes an order as Zod would.
+const orderSchema = `{"type":"object","additionalProperties":false,"required":["order","customer","lines","signature"],
 	"properties":{
-		"id":{"type":"string","format":"uuid"},"placed":{"type":"string","format":"date-time"},
-		"currency":{"type":"string","enum":["EUR","USD"]},"note":{"anyOf":[{"type":"string"},{"type":"null"}]},
-		"lines":{"type":"array","items":{"type":"object","additionalProperties":false,"required":["sku","count","price"],
+		"order":{"type":"string","pattern":"^[0-9a-f]{16}$"},"customer":{"type":"string","pattern":"^[0-9a-f]{16}$"},
+		"signature":{"anyOf":[{"type":"string"},{"type":"null"}]},
+		"lines":{"type":"array","items":{"type":"object","additionalProperties":false,
+			"required":["id","sku","name","quantity","unit_price"],
 			"properties":{
-				"sku":{"type":"string","pattern":"^[A-Z]{3}-\\d+$"},"name":{"type":"string","maxLength":200},
-				"count":{"type":"integer","minimum":1,"maximum":9007199254740991},"price":{"type":"number","minimum":0}}}}}}`
-
-func orderOf600Bytes() []byte {
-	const line = `{"sku":"TEA-1042","name":"A teapot of blue china","count":2,"price":19.99}`
-	order := `{"id":"123e4567-e89b-42d3-a456-426614174000","placed":"2027-01-01T10:00:00Z","currency":"EUR","lines":[` +
-		strings.Repeat(line+",", 5) + line + `],"note":"`
-	return []byte(order + strings.Repeat("x", 600-len(order)-2) + `"}`)
-}
+				"id":{"type":"string","minLength":16},"sku":{"type":"string","pattern":"^[0-9a-f]+$"},
+				"name":{"type":"string","maxLength":200},"unit_price":{"type":"number","minimum":0},
+				"quantity":{"type":"integer","minimum":1,"maximum":9007199254740991}}}}}}`
 
 // schemas measures what checking events against a schema costs.
 func (b *bench) schemas(ctx context.Context) {
-	note := fmt.Sprintf("orders of 600 bytes with 36 values; a store with a schema beside one without; "+
+	note := fmt.Sprintf("orders of 600 bytes; a store with a schema beside one without; "+
 		"medians of %d pairs", userPairs)
 	rows := pairRows{
 		rate: newResult(topicAppends, fmt.Sprintf("%d clients with a schema: their appends/s", userClients),
@@ -49,7 +43,7 @@ func (b *bench) schemas(ctx context.Context) {
 		}
 		return b.alternate(rows, func(store int, scratch *result) (float64, error) {
 			return load(ctx, q, scratch,
-				workload{clients: userClients, first: store, stores: 1, payload: orderOf600Bytes()}, userSlice)
+				workload{clients: userClients, first: store, stores: 1, size: 600}, userSlice)
 		})
 	})
 }

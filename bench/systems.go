@@ -58,6 +58,9 @@ const (
 	nameAlways  = "JetStream, sync always"
 	nameDefault = "JetStream, default"
 	nameEtcd    = "etcd"
+
+	nameGapless  = "PostgreSQL, gapless"
+	nameSequence = "PostgreSQL, sequence"
 )
 
 // candidates returns all systems. Quorate comes first, and the others are compared with it.
@@ -68,6 +71,8 @@ func candidates(c config) []system {
 		systems = append(systems, &quorate{processes: dir("other"), binary: c.other, title: nameOther})
 	}
 	return append(systems,
+		&postgres{processes: dir("pg-gapless"), gapless: true},
+		&postgres{processes: dir("pg-sequence")},
 		&jetStream{processes: dir("js-always"), binary: c.nats, title: nameAlways, always: true},
 		&jetStream{processes: dir("js-default"), binary: c.nats, title: nameDefault},
 		&etcd{processes: dir("etcd"), binary: c.etcd},

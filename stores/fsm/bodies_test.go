@@ -15,30 +15,8 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/test/testevents"
 )
-
-// orderOf returns JSON of the given size, with random ids and prices.
-func orderOf(random *rand.Rand, size int) []byte {
-	names := []string{"Teapot, blue china", "Darjeeling, first flush", "Sencha", "Cup and saucer", "Strainer", "Tin"}
-	b := fmt.Appendf(nil, `{"order":"%016x","customer":"%016x","lines":[`, random.Uint64(), random.Uint64())
-	for len(b) < size-130 {
-		b = fmt.Appendf(b, `{"id":"%016x","sku":"%011x","name":%q,"quantity":%d,"unit_price":%d.%02d},`,
-			random.Uint64(), random.Uint64()>>20, names[random.IntN(len(names))], 1+random.IntN(9),
-			random.IntN(500), random.IntN(100))
-	}
-	b = append(b[:len(b)-1], `],"signature":`...)
-	return append(append(b, randomText(random, size-len(b)-1)...), '}')
-}
-
-// randomText returns a JSON string of the given size.
-func randomText(random *rand.Rand, size int) []byte {
-	const letters = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/"
-	b := bytes.Repeat([]byte{'"'}, size)
-	for i := 1; i < size-1; i++ {
-		b[i] = letters[random.IntN(len(letters))]
-	}
-	return b
-}
 
 // fillWith appends n events to ten streams, and flushes after each batch.
 func fillWith(t testing.TB, f *FSM, n, batch int, data func(*rand.Rand) []byte) {
@@ -55,7 +33,7 @@ func fillWith(t testing.TB, f *FSM, n, batch int, data func(*rand.Rand) []byte) 
 }
 
 func orders(size int) func(*rand.Rand) []byte {
-	return func(random *rand.Rand) []byte { return orderOf(random, size) }
+	return func(random *rand.Rand) []byte { return testevents.Order(random, size) }
 }
 
 func TestLargeEventsOnDisk(t *testing.T) {
@@ -67,17 +45,17 @@ func TestLargeEventsOnDisk(t *testing.T) {
 	}{
 		{"orders of 2 KiB", orders(2048), 0.7},
 		{"orders of 4 KiB", orders(4096), 0.6},
-		{"random text of 4 KiB", func(random *rand.Rand) []byte { return randomText(random, 4096) }, 1.1},
+		{"random text of 4 KiB", func(random *rand.Rand) []byte { return testevents.RandomText(random, 4096) }, 1.1},
 	} {
-		sample := c.data(rand.New(rand.NewPCG(1, 1)))
-		shrunk := float64(len(s2.Encode(nil, sample))) / float64(len(sample))
-		if !api.ValidJSON(sample) || shrunk < 0.5 {
+		event := c.data(rand.New(rand.NewPCG(1, 1)))
+		shrunk := float64(len(s2.Encode(nil, event))) / float64(len(event))
+		if !api.ValidJSON(event) || shrunk < 0.5 {
 			t.Fatalf("%s are too easy: S2 makes them %.2f of their size", c.name, shrunk)
 		}
 		for _, batch := range []int{500, 1} { // a busy store, and one that is flushed after each event
 			f, n := openNew(t), max(1500, 8*batch)
 			fillWith(t, f, n, batch, c.data)
-			ratio := float64(diskUsed(t, f.cfg.Path)) / float64(n*len(sample))
+			ratio := float64(diskUsed(t, f.cfg.Path)) / float64(n*len(event))
 			t.Logf("%s, which S2 makes %.2f, %d at a time: %.3f", c.name, shrunk, batch, ratio)
 			if ratio > c.most && (batch > 1 || ratio > c.most+0.05) { // a small file has relatively more free pages
 				t.Errorf("%s, %d at a time, take %.2f times their data; want %.2f", c.name, batch, ratio, c.most)
@@ -122,10 +100,10 @@ func TestErasingPackedEvents(t *testing.T) {
 	f, random := openOnDisk(t, "a"), rand.New(rand.NewPCG(1, 2))
 	secrets := map[string][][]byte{}
 	for i := range 300 {
-		stream, secret := fmt.Sprint("p", random.IntN(5)), randomText(random, 66)[1:65]
+		stream, secret := fmt.Sprint("p", random.IntN(5)), testevents.RandomText(random, 66)[1:65]
 		c := cmd(stream, api.ExpectAny, fmt.Sprint(i))
 		// Compression keeps random text as it is. Zeroes at either end of a body look like free space.
-		filler := [][]byte{orderOf(random, 1100+random.IntN(6000)), randomText(random, 9000)}[i%2]
+		filler := [][]byte{testevents.Order(random, 1100+random.IntN(6000)), testevents.RandomText(random, 9000)}[i%2]
 		c.Events[0].JSON, c.Events[0].Data = false, slices.Concat(filler, secret, make([]byte, random.IntN(900)))
 		secrets[stream] = append(secrets[stream], secret)
 		if mustApply(t, f, c); random.IntN(20) == 0 {
@@ -168,7 +146,7 @@ func TestDamageOfPackedEvents(t *testing.T) {
 	build := func() *FSM {
 		f := openOnDisk(t, "a")
 		fillWith(t, f, 4, 4, orders(3000))
-		fillWith(t, f, 2, 2, func(random *rand.Rand) []byte { return randomText(random, 3000) })
+		fillWith(t, f, 2, 2, func(random *rand.Rand) []byte { return testevents.RandomText(random, 3000) })
 		return f
 	}
 	sound, healed := build(), 0
@@ -225,7 +203,7 @@ func TestOpensFormat7(t *testing.T) {
 	const sample = "testdata/format-7.db.s2"
 	want := openOnDisk(t, "a")
 	fillWith(t, want, 4, 2, orders(1500))
-	fillWith(t, want, 4, 4, func(random *rand.Rand) []byte { return randomText(random, 1500) })
+	fillWith(t, want, 4, 4, func(random *rand.Rand) []byte { return testevents.RandomText(random, 1500) })
 	carry(t, want, eraseOf("s1"))
 	succeed(t, scrubAll(want.Scrub()))
 	packed, err := os.ReadFile(sample)

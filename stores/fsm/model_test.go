@@ -17,6 +17,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/test/testevents"
 )
 
 // model is the specification of the FSM: a list of events, and the last entry.
@@ -234,7 +235,7 @@ func drawAppend(t *rapid.T) Append {
 			e.Metadata, e.Tags = []byte(`{"m":1}`), []string{"x", "y"}
 		}
 		if id%5 == 4 { // it is packed
-			e.JSON, e.Data = true, orderOf(rand.New(rand.NewPCG(uint64(id), 0)), packFrom+id%7*500)
+			e.JSON, e.Data = true, testevents.Order(rand.New(rand.NewPCG(uint64(id), 0)), packFrom+id%7*500)
 		}
 		e.Type = modelTypes[id%7%len(modelTypes)]
 		if id%3 == 0 {

@@ -124,6 +124,7 @@ var arrows = map[string]struct {
 	"internal/test/testcluster": {[]string{"api", "client", "internal/test/sim", "internal/test/testports"},
 		"tests clusters from outside"},
 	"internal/test/testbucket": {[]string{"internal/test/testports"}, "services like S3, for tests"},
+	"internal/test/testevents": {nil, "makes data for tests"},
 	"internal/test/sim":        {nil, "processes and a network in memory; knows no node"},
 	"internal/test/sim/gotest": {nil, "runs go test with the overlay that internal/test/sim needs"},
 	"internal/test/repotest":   {nil, "has only tests"},

@@ -46,7 +46,18 @@ func StartPostgres(t testing.TB) *Postgres {
 
 // NewPostgres starts a server with its files in a new folder of parent, which all users may enter. An empty
 // parent means the folder for temporary files.
-func NewPostgres(parent string, port int, settings ...string) (p *Postgres, err error) {
+func NewPostgres(parent string, port int, settings ...string) (*Postgres, error) {
+	return newPostgres(parent, port, settings, "initdb", "-U", "postgres", "-A", "trust", "-E", "UTF8",
+		"--no-locale", "--no-sync")
+}
+
+// NewStandby starts a server that replicates p, as NewPostgres does.
+func (p *Postgres) NewStandby(parent string, port int) (*Postgres, error) {
+	return newPostgres(parent, port, p.settings, "pg_basebackup", "-d", p.URL, "-R", "-c", "fast", "--no-sync")
+}
+
+// newPostgres starts a server whose folder the program has filled.
+func newPostgres(parent string, port int, settings []string, program string, args ...string) (p *Postgres, err error) {
 	p = &Postgres{port: port, settings: settings}
 	p.URL = p.URLOf("postgres", "postgres")
 	if p.programs, err = postgresPrograms(); err != nil {
@@ -55,7 +66,7 @@ func NewPostgres(parent string, port int, settings ...string) (p *Postgres, err 
 	if p.data, err = os.MkdirTemp(parent, "quorate-postgres-"); err != nil {
 		return nil, err
 	}
-	if err = p.initialize(); err == nil {
+	if err = p.initialize(program, args); err == nil {
 		err = p.Start()
 	}
 	if err != nil {
@@ -76,7 +87,17 @@ func postgresPrograms() (string, error) {
 	return "", ErrNoPostgres
 }
 
-func (p *Postgres) initialize() error {
+// PostgresVersion returns the version of the installed server, or a question mark.
+func PostgresVersion() string {
+	programs, _ := postgresPrograms()
+	out, _ := exec.Command(filepath.Join(programs, "postgres"), "--version").Output()
+	if words := strings.Fields(string(out)); len(words) > 2 {
+		return words[2]
+	}
+	return "?"
+}
+
+func (p *Postgres) initialize(program string, args []string) error {
 	if os.Geteuid() == 0 { // PostgreSQL does not run as root
 		owner, err := user.Lookup("postgres")
 		if err != nil {
@@ -89,10 +110,8 @@ func (p *Postgres) initialize() error {
 		}
 		p.owner = &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid)}
 	}
-	initdb := p.command("initdb", "-D", p.data, "-U", "postgres", "-A", "trust", "-E", "UTF8",
-		"--no-locale", "--no-sync")
-	if out, err := initdb.CombinedOutput(); err != nil {
-		return fmt.Errorf("initdb: %w\n%s", err, out)
+	if out, err := p.command(program, append(args, "-D", p.data)...).CombinedOutput(); err != nil {
+		return fmt.Errorf("%s: %w\n%s", program, err, out)
 	}
 	return nil
 }
@@ -128,7 +147,7 @@ func (p *Postgres) Start() error {
 		server.Wait()
 		close(exited)
 	}()
-	for deadline := time.After(Patience); !strings.Contains(log.String(), "ready to accept connections"); {
+	for deadline := time.After(Patience); !strings.Contains(log.String(), "ready to accept"); {
 		select {
 		case <-time.After(pollEvery):
 		case <-exited:
@@ -139,6 +158,9 @@ func (p *Postgres) Start() error {
 	}
 	return nil
 }
+
+// Server returns the server's main process.
+func (p *Postgres) Server() *exec.Cmd { return p.server }
 
 // Crash ends the server at once, so that it has to recover at its next start.
 func (p *Postgres) Crash() {
