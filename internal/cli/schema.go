@@ -123,8 +123,18 @@ func (c *schemaPutCmd) Run(e *env) error {
 	})
 }
 
-// noteStores points out a name or pattern that no store has, since it may be mistyped.
+// noteStores points out a name or pattern that no store has, since it may be mistyped, and the stores of a pattern that
+// have a schema of their own.
 func (c *schemaPutCmd) noteStores(ctx context.Context, e *env, cl *client.Client, stores []string) {
+	others, _ := cl.Schemas(ctx, api.SchemasRequest{}) // this is only a note
+	for _, other := range others {
+		own := slices.DeleteFunc(other.Stores, func(store string) bool {
+			return api.IsPattern(store) || !api.IncludesPatterns(stores, []string{store})
+		})
+		if other.Name != c.Name && len(own) > 0 {
+			fmt.Fprintf(e.stderr, "quorate: note: schema %s wins in %s\n", other.Name, strings.Join(own, ", "))
+		}
+	}
 	for _, pattern := range stores {
 		page, err := cl.Heads(ctx, api.HeadsRequest{Stores: pattern, Limit: 1})
 		if err == nil && page.End && !slices.ContainsFunc(page.Heads, func(h api.Head) bool { return !h.Dropped }) {

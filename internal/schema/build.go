@@ -56,10 +56,11 @@ func (b *builder) file(compiled *jsonschema.Schema) (*File, error) {
 	}
 	f := &File{types: map[string][]*subschema{}, fields: map[string]bool{}}
 	for _, s := range b.all {
-		if not := s.child("not"); not != nil && not.isAnything() { // so tools write false, and people retire a type
+		not := s.child("not")
+		s.mergeLiterals()
+		if s.declared = s.kinds; not != nil && not.isAnything() { // so tools write false, and people retire a type
 			s.kinds = 0
 		}
-		s.mergeLiterals()
 		for _, e := range s.edges {
 			if e.keyword == "properties" {
 				f.fields[e.name] = true
@@ -101,7 +102,7 @@ func (b *builder) fill(s *subschema) {
 		s.asserts = b.lint.keywords(s, raw)
 	}
 	s.Description, _ = raw["description"].(string)
-	if v, has := raw["default"]; has && v != nil {
+	if v, has := raw["default"]; has {
 		s.assumed = new(memberOf(v))
 	}
 	if s.DraftVersion < 2019 && s.Ref != nil { // these drafts ignore its neighbours, and the library only most of them
@@ -161,6 +162,9 @@ func (b *builder) fillText(s *subschema, raw object) {
 	encoding, _ := raw["contentEncoding"].(string)
 	mediaType, _ := raw["contentMediaType"].(string)
 	s.content = strings.TrimSpace(encoding + " " + mediaType)
+	if raw["contentSchema"] != nil {
+		b.lint.add(s, "has contentSchema, which is not checked; any string fits")
+	}
 	s.pattern, _ = s.Pattern.(*pattern)
 	switch {
 	case s.pattern == nil || s.pattern.err == nil:

@@ -18,9 +18,10 @@ func (t *Table) Change(next *Table, name string, force bool) (breaks []string, _
 	type succession struct{ from, to *Version }
 	var compared []succession
 	compare := func(from, to *Version, prefix string) {
-		// While a schema only warns, it has promised nothing.
-		if from == nil || to == nil || from == to || from.Warn && to.Warn ||
-			slices.Contains(compared, succession{from, to}) {
+		if from == nil || to == nil || from == to || from.Warn && to.Warn {
+			return
+		}
+		if from = from.promised; from == nil || slices.Contains(compared, succession{from, to}) {
 			return
 		}
 		compared = append(compared, succession{from, to})
@@ -37,7 +38,7 @@ func (t *Table) Change(next *Table, name string, force bool) (breaks []string, _
 	compare(old, now, "")
 	for _, store := range slices.Concat(old.stores(), now.stores()) {
 		switch {
-		case now != nil && !api.IncludesPatterns(now.Stores, []string{store}) &&
+		case now != nil && old != nil && old.promised != nil && !api.IncludesPatterns(now.Stores, []string{store}) &&
 			(api.IsPattern(store) || next.Of(store) == nil):
 			breaks = append(breaks, store+" would no longer be checked")
 		case !api.IsPattern(store):

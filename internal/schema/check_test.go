@@ -105,6 +105,19 @@ func TestViolations(t *testing.T) {
 	}
 }
 
+func TestBoundsAreExact(t *testing.T) {
+	f := mustCompile(t, fileOf(`{"exclusiveMinimum":0.09999999999999999999,"maximum":9007199254740992}`))
+	for range 2 { // one number must not leave the bounds off for the next
+		for data, fits := range map[string]bool{
+			"1": true, "0.1": true, "0.09": false, "9007199254740992": true, "9007199254740993": false, "1e16": false,
+		} {
+			if got := verdict(f, "E", data); (got == "") != fits {
+				t.Errorf("%s: %q", data, got)
+			}
+		}
+	}
+}
+
 func TestFormats(t *testing.T) {
 	for name, cases := range map[string]map[string]bool{
 		"date": {"2028-02-29": true, "2027-02-29": false, "0000-01-01": false, "2027-1-01": false,
@@ -117,7 +130,8 @@ func TestFormats(t *testing.T) {
 		},
 		"uuid4": {
 			"123e4567-E89B-42d3-a456-426614174000": true, "123e4567e89b42d3a456426614174000": false,
-			"123e4567-e89b-42d3-a456-42661417400g": false,
+			"123e4567-e89b-42d3-a456-42661417400g": false, "123e4567-e89b-12d3-a456-426614174000": false,
+			"123e4567-e89b-42d3-c456-426614174000": false,
 		},
 		"email": {"no address": true},
 	} {
@@ -134,7 +148,7 @@ func TestFormats(t *testing.T) {
 
 func TestTheTopOfAFile(t *testing.T) {
 	const unknown, binary = "additionalProperties: the schema does not allow this event type",
-		"json: the data must be JSON"
+		"json: the data must be JSON, but has come as bytes: in data_base64, or with another content type"
 	const a = `"properties":{"A":{"type":"integer"},"Blob":{"description":"any bytes"}}`
 	for _, c := range []struct {
 		file, typ, data, want string

@@ -16,7 +16,10 @@ const (
 // Compare returns the changes from one file to the next that can break writers or readers. It allows only what it
 // understands: new types, new optional fields, more values and wider bounds.
 func Compare(old, next *File) (breaks []string) {
-	c := &comparison{meter: unmetered(), kinds: kindsCache{}, tags: map[*subschema]tagSet{}, done: map[compared]bool{}}
+	c := &comparison{
+		meter: unmetered(), kinds: kindsCache{}, tags: map[*subschema]tagSet{}, defaults: map[*subschema]*valueSet{},
+		done: map[compared]bool{},
+	}
 	c.meter.used, c.meter.next = maxWork-maxCompareWork, maxWork
 	defer func() {
 		if failure := recover(); failure == (outOfWork{}) {
@@ -24,7 +27,7 @@ func Compare(old, next *File) (breaks []string) {
 		} else if failure != nil {
 			panic(failure)
 		}
-		breaks = c.breaks
+		breaks = append(breaks, c.breaks...)
 	}()
 	c.value(pair{old: old.root, next: next.root}, spot{})
 	return nil
@@ -48,6 +51,7 @@ type pair struct {
 type spot struct {
 	typ, path string
 	depth     int          // 0 for the top of the file
+	retired   bool         // the value is no longer allowed, so only its parts show its types
 	around    []*subschema // the old subschemas through which the value has been reached, the outermost first
 	beside    []*subschema // old subschemas that apply to the value too, from other parts of what contains it
 }
@@ -66,12 +70,13 @@ type compared struct {
 }
 
 type comparison struct {
-	meter  *meter
-	kinds  kindsCache
-	tags   map[*subschema]tagSet
-	done   map[compared]bool
-	order  []compared // of done
-	breaks []string
+	meter    *meter
+	kinds    kindsCache
+	tags     map[*subschema]tagSet
+	defaults map[*subschema]*valueSet
+	done     map[compared]bool
+	order    []compared // of done
+	breaks   []string
 }
 
 func (c *comparison) add(at spot, format string, args ...any) {
@@ -100,9 +105,7 @@ func (c *comparison) try(compare func(pair, spot), p pair, at spot) bool {
 // compared once.
 func (c *comparison) value(p pair, at spot) {
 	c.meter.charge(workPerValue)
-	if was, is := defaultOf(p.old), defaultOf(p.next); was != nil && (is == nil || is.key != was.key) {
-		c.add(at, "loses its default %s, which readers assume for stored events", was.text)
-	}
+	c.assumptions(p, at)
 	if at.depth == 1 && p.old.isAnything() && !p.next.isAnything() && !p.next.isNothing() {
 		c.add(at, "could be any bytes, and gets rules")
 		return
@@ -119,12 +122,39 @@ func (c *comparison) value(p pair, at spot) {
 	c.done[key], c.order = true, append(c.order, key)
 	if was, is := widen(c.kinds.of(p.old)), widen(c.kinds.of(p.next)); was != is && at.depth > 0 && was != 0 {
 		c.changes(at, was, is)
-	} else if was != 0 || p.exact {
+	} else if was != 0 || p.exact || len(p.old.asserts) > 1 { // what is retired still describes stored events
+		at.retired = was == 0
 		c.part(p, at)
 	}
 }
 
-func defaultOf(s *subschema) *member { return cmp.Or(s.assumed, s.resolved().assumed) }
+// assumptions compares the defaults. One of null may go, since readers treat a missing field like it.
+func (c *comparison) assumptions(p pair, at spot) {
+	was, is := c.defaultsOf(p.old), c.defaultsOf(p.next)
+	if was.list == nil || is.list == nil && was.kinds() == kindNull {
+		return
+	}
+	if c.meter.charge(workPerField * len(was.list)); !maps.Equal(was.keys, is.keys) {
+		c.add(at, "loses its default %s, which readers assume for stored events", was)
+	}
+}
+
+// defaultsOf returns the subschema's own default, or else those of its parts and alternatives.
+func (c *comparison) defaultsOf(s *subschema) *valueSet {
+	if c.defaults[s] == nil {
+		set := new(valueSet)
+		if c.defaults[s] = set; s.assumed != nil {
+			set.add(*s.assumed)
+			return set
+		}
+		for _, e := range s.under("$ref", "allOf", "anyOf", "oneOf") {
+			inner := c.defaultsOf(e.to).list
+			c.meter.charge(workPerValue * (1 + len(inner)))
+			set.add(inner...)
+		}
+	}
+	return c.defaults[s]
+}
 
 func (c *comparison) changes(at spot, was, is kinds) {
 	if is == 0 {
@@ -145,13 +175,17 @@ func widen(k kinds) kinds {
 // part compares two subschemas. Its result depends on what applies around them.
 func (c *comparison) part(p pair, at spot) {
 	p.old, p.next = p.old.resolved(), p.next.resolved()
-	p.old, p.next = asAlternative(p.old, p.next), asAlternative(p.next, p.old)
+	p.old, p.next = c.asAlternative(p.old, p.next), c.asAlternative(p.next, p.old)
 	old, next := p.old, p.next
 	c.meter.charge(2*workPerNumber + workPerValue*(len(old.edges)+len(next.edges)+len(old.Required)+len(next.Required)))
 	at.around = append(slices.Clip(at.around), old)
 	// An enum may have gained a type, and the top of a file is always an object.
 	if was, is := old.kinds, next.kinds; at.depth > 0 && old.values == nil && next.values == nil &&
 		(c.kinds.of(old)&^is != 0 || p.exact && was != is) {
+		c.changes(at, was, is)
+		return
+	}
+	if was, is := widen(old.declared), widen(next.declared); at.retired && was != is {
 		c.changes(at, was, is)
 		return
 	}
@@ -289,6 +323,9 @@ func setOf(names []string) map[string]bool {
 // lists compares the subschemas of the keywords one by one.
 func (c *comparison) lists(p pair, at spot, exact bool, keywords ...string) {
 	was, is := p.old.under(keywords...), p.next.under(keywords...)
+	for at.depth == 0 && !exact && keywords[0] == "allOf" && len(was) < len(is) { // a new part may bring new types
+		was = append(was, edge{keyword: "allOf", to: anything})
+	}
 	if !slices.EqualFunc(was, is, func(a, b edge) bool { return a.name == b.name }) {
 		c.add(at, "has a change under %s", keywords[0])
 		return

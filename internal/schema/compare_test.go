@@ -16,6 +16,7 @@ func TestCompare(t *testing.T) {
 		byKind  = `{"discriminator":{"propertyName":"kind"},"oneOf":[`
 	)
 	untold := func(tag string) string { return `{"type":"object","properties":{"kind":{"const":"` + tag + `"}}}` }
+	retired := func(s string) string { return `{"not":{},` + s[1:] }
 	withBase := func(base string) string {
 		return `{"$defs":{"base":` + base + `},"properties":{"A":{"allOf":[{"$ref":"#/$defs/base"},{"type":"object"}]},` +
 			`"B":{"allOf":[{"$ref":"#/$defs/base"},{"required":["b"]}]}}}`
@@ -48,6 +49,29 @@ func TestCompare(t *testing.T) {
 		{`{"format":"date"}`, `{}`, "E: the data changes its format from date to none"},
 		{a, `{"not":{}}`, "E: the data is no longer allowed"},
 		{`{"not":{}}`, a, ""},
+		{retired(a), retired(ab), ""},
+		{retired(ab), retired(a), "E: /b is removed"},
+		{retired(circle), circle, "E: the data has a change under not"},
+		{retired(`{"type":"integer"}`), retired(`{"type":"number"}`), "E: the data changes from an integer to a number"},
+		{`{"anyOf":[` + circle + `,` + retired(squareR) + `]}`, `{"anyOf":[` + retired(squareR) + `,` + circle + `]}`, ""},
+		{`{"anyOf":[` + circle + `,` + retired(squareR) + `]}`, `{"anyOf":[` + circle + `,` + retired(square) + `]}`,
+			"E: /r is removed"},
+		{`{"format":"uuid4"}`, `{"format":"uuid7"}`, "E: the data changes its format from uuid4 to uuid7"},
+		{`{"anyOf":[{"type":"string","default":"a"},{"type":"null"}]}`,
+			`{"anyOf":[{"type":"string","default":"b"},{"type":"null"}]}`,
+			`E: the data loses its default "a", which readers assume for stored events`},
+		{`{"default":null}`, `{"default":1}`, "E: the data loses its default null, which readers assume for stored events"},
+		{`{"default":null}`, `{}`, ""},
+		{`{"additionalProperties":{"type":"integer"}}`, `{"additionalProperties":{"type":"integer"},"properties":{"a":{}}}`,
+			"E: /a changes from an integer to anything"},
+		{`{"type":"string","format":"date"}`, `{"anyOf":[{"type":"string","format":"date"},{"const":""}]}`,
+			"E: the data gets an alternative of anyOf that readers cannot tell from an earlier one"},
+		{circle, `{"anyOf":[` + circle + `,` + untold("a") + `]}`,
+			"E: the data gets an alternative of anyOf that readers cannot tell from an earlier one"},
+		{untold("a"), byKind + untold("a") + `,` + untold("b") + `]}`, "E: /kind becomes required"},
+		{circle, byKind + circle + `,` + untold("b") + `]}`, ""},
+		{`{"type":"object","oneOf":[` + circle + `,{` + square[17:] + `]}`,
+			`{"type":"object","oneOf":[{` + circle[17:] + `,{` + squareR[17:] + `]}`, ""},
 		{`{"type":"string"}`, `{"type":"string","format":"uri","default":"a"}`, ""},
 		{`{"format":"uri"}`, `{"format":"email"}`, "E: the data changes its format from uri to email"},
 		{`{"default":"EUR"}`, `{"default":"USD"}`, `E: the data loses its default "EUR", which readers assume for stored events`},
@@ -89,6 +113,9 @@ func TestCompare(t *testing.T) {
 			`{"patternProperties":{"":` + ab + `},` + fileOf(a)[1:], "E: /a gets further rules"},
 		{`{"patternProperties":{"":` + a + `},` + fileOf(ab)[1:], `{"patternProperties":{"":` + ab + `},` + fileOf(ab)[1:],
 			": /b gets further rules"},
+		{`{"type":"object","allOf":[` + a + `]}`, `{"type":"object","allOf":[` + a + `,` + fileOf(circle) + `]}`, ""},
+		{`{"type":"object","allOf":[` + a + `]}`, `{"type":"object","allOf":[` + a + `,` + ab + `]}`,
+			"a: the data gets further rules"},
 		{withBase(a), withBase(ab), "B: /b gets further rules"},
 		{a, `{"properties":{"a":{"$ref":"#/$defs/n"}},"required":["a"],"type":"object","$defs":{"n":{"type":"integer"}}}`, ""},
 		{a, `{"properties":{"a":{"type":"integer"}},"additionalProperties":false}`,
@@ -109,7 +136,9 @@ func TestChange(t *testing.T) {
 		}
 	}
 	table := NewTable().With(record("shop", "tenant-* orders", "object")).With(record("trial", "tenant-7", "array")).
-		With(record("draft", "drafts", "object?"))
+		With(record("draft", "drafts", "object?")).
+		With(record("paused", "pauses", "object")).With(record("paused", "pauses", "object?")).
+		With(record("paused", "pauses", "null?"))
 	if a, b, c := table.Of("tenant-7"), table.Of("tenant-70"), table.Of("config"); a.Name != "trial" ||
 		b.Name != "shop" || c != nil {
 		t.Errorf("%v, %v, %v", a, b, c)
@@ -127,7 +156,10 @@ func TestChange(t *testing.T) {
 		{"shop", "", "", ""},
 		{"trial", "", "", "in tenant-7, which moves from schema trial to shop"},
 		{"draft", "drafts", "null?", ""},
-		{"draft", "drafts", "null", "E: the data changes"},
+		{"draft", "other-drafts", "null", ""},
+		{"paused", "pauses", "array?", ""},
+		{"paused", "pauses", "object", ""},
+		{"paused", "pauses", "null", "E: the data changes from an object to null"},
 	} {
 		next := table.With(record(c[0], c[1], c[2]))
 		_, err := table.Change(next, c[0], false)

@@ -15,13 +15,16 @@ func unionKeyword(s *subschema) string {
 }
 
 // asAlternative returns s as the only alternative of a union, if the other is a union and s is none.
-func asAlternative(s, other *subschema) *subschema {
+func (c *comparison) asAlternative(s, other *subschema) *subschema {
 	keyword := unionKeyword(other)
 	if keyword == "" || s.under("anyOf", "oneOf") != nil {
 		return s
 	}
+	// A discriminator is required around the union. That is no change if s requires it.
+	required := slices.DeleteFunc(slices.Clone(other.Required),
+		func(name string) bool { return !c.tagsOf(s).required[name] })
 	return &subschema{
-		Schema: &jsonschema.Schema{Required: other.Required}, asserts: other.asserts, kinds: anyKind,
+		Schema: &jsonschema.Schema{Required: required}, asserts: other.asserts, kinds: anyKind, declared: anyKind,
 		edges: []edge{{keyword: keyword, to: s}},
 	}
 }
@@ -30,21 +33,38 @@ func asAlternative(s, other *subschema) *subschema {
 // from the others, like a new value of an enum.
 func (c *comparison) alternatives(p pair, at spot, keyword string) {
 	was, is := p.old.under(keyword), p.next.under(keyword)
-	isTold := func(a, b edge) bool { return c.differ(a.to, b.to, setOf(p.next.Required)) }
+	required, kinds := setOf(p.next.Required), p.old.kinds|p.next.kinds
+	// isTold reports whether every value of b has something that tells it from a.
+	isTold := func(a, b edge) bool {
+		return c.differ(a.to, b.to, kinds, func(tag string) bool {
+			return required[tag] ||
+				c.tagsOf(b.to.resolved()).required[tag]
+		})
+	}
 	distinct := true
 	for i := 0; keyword == "oneOf" && i < len(is); i++ {
-		distinct = distinct && !slices.ContainsFunc(is[:i], func(other edge) bool { return !isTold(other, is[i]) })
+		distinct = distinct && !slices.ContainsFunc(is[:i], func(other edge) bool {
+			return !isTold(other, is[i]) && !isTold(is[i], other)
+		})
 	}
 	if was == nil || is == nil || p.exact || !distinct {
 		c.lists(p, at, true, keyword)
 		return
 	}
-	was = slices.DeleteFunc(was, func(e edge) bool { return c.kinds.of(e.to) == 0 })
+	// What has never been allowed may go. What is retired must stay.
+	was = slices.DeleteFunc(was, func(e edge) bool {
+		return c.kinds.of(e.to) == 0 &&
+			len(e.to.resolved().asserts) <= 1
+	})
+	isRetired := func(e edge) bool { return c.kinds.of(e.to) == 0 }
 	taken := make([]bool, len(is))
 	for i, old := range was {
+		at := at
+		at.retired = at.retired || isRetired(old)
 		found, likely := false, -1
 		for n := 0; n < len(is) && !found; n++ {
-			if j := (i + n) % len(is); !c.differ(old.to, is[j].to, nil) {
+			if j := (i + n) % len(is); isRetired(old) && isRetired(is[j]) ||
+				!c.differ(old.to, is[j].to, anyKind, func(string) bool { return true }) {
 				if found = c.try(c.part, pair{old: old.to, next: is[j].to}, at); found || likely < 0 {
 					likely = j
 				}
@@ -57,19 +77,21 @@ func (c *comparison) alternatives(p pair, at spot, keyword string) {
 		}
 	}
 	for j, next := range is {
-		if !taken[j] && next.to.resolved().values == nil &&
-			slices.ContainsFunc(was, func(old edge) bool { return !isTold(old, next) }) {
+		isEnum := func(e edge) bool { return e.to.resolved().values != nil }
+		if !taken[j] && slices.ContainsFunc(was, func(old edge) bool {
+			return !(isEnum(old) && isEnum(next)) && !isTold(old, next)
+		}) {
 			c.add(at, "gets an alternative of %s that readers cannot tell from an earlier one", keyword)
 		}
 	}
 }
 
-// differ reports whether no value fits both, as their JSON types, values or tags show. A tag counts if one of the two
-// requires it, or it is among the required names. If those are nil, every tag counts.
-func (c *comparison) differ(a, b *subschema, required map[string]bool) bool {
+// differ reports whether no value of these kinds fits both, as their JSON types, their values or a tag that counts
+// show.
+func (c *comparison) differ(a, b *subschema, among kinds, counts func(tag string) bool) bool {
 	a, b = a.resolved(), b.resolved()
-	c.meter.charge(workPerValue + workPerField*len(required))
-	common := c.kinds.of(a) & c.kinds.of(b)
+	c.meter.charge(workPerValue)
+	common := among & c.kinds.of(a) & c.kinds.of(b)
 	if common == 0 || a.values != nil && b.values != nil && !c.overlap(a.values, b.values) {
 		return true
 	}
@@ -77,7 +99,7 @@ func (c *comparison) differ(a, b *subschema, required map[string]bool) bool {
 	for name, values := range own.values {
 		c.meter.charge(workPerField)
 		if common == kindObject && theirs.values[name] != nil && !c.overlap(values, theirs.values[name]) &&
-			(required == nil || required[name] || own.required[name] || theirs.required[name]) {
+			counts(name) {
 			return true
 		}
 	}

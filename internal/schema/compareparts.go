@@ -41,7 +41,7 @@ func (c *comparison) fields(p pair, at spot) {
 		}
 	}
 	for _, name := range sortedKeys(is) {
-		if was[name] != nil || is[name].isAnything() && !p.exact {
+		if was[name] != nil {
 			continue
 		}
 		switch earlier := around.ofField(name); {
@@ -49,7 +49,7 @@ func (c *comparison) fields(p pair, at spot) {
 			c.add(at.within(name), "is new")
 		case len(earlier) == 1 && earlier[0] == p.old.child("additionalProperties"): // it was an entry of a map
 			c.value(pair{old: earlier[0], next: is[name]}, at.within(name))
-		case len(earlier) > 0 || around.needs(name):
+		case len(earlier) > 0 || !is[name].isAnything() && around.needs(name):
 			c.add(at.within(name), "gets further rules")
 		}
 	}

@@ -44,6 +44,8 @@ func TestRefusedFiles(t *testing.T) {
 		fileOf(`{"minimum":1e999999}`):                                              "/properties/E/minimum is a number with more than 400 digits",
 		fileOf(`{"maxLength":18446744073709551615}`):                                "has a maxLength of more than 18 digits",
 		fileOf(`{"pattern":"(a)\\1"}`):                                              "backreference",
+		fileOf(`{"pattern":"^(?i:(?!a)b)"}`):                                        "a lookaround after a flag",
+		fileOf(`{"pattern":"[a-z&&[^e]]"}`):                                         "an intersection of classes",
 		fileOf(`{"pattern":"^.{0,2000}$"}`):                                         "use maxLength",
 		fileOf(`{"patternProperties":{"(":{}}}`):                                    "a pattern for properties that cannot be used",
 		fileOf(`{"description":"` + strings.Repeat("a", api.MaxSchemaBytes) + `"}`): "at most 524288",
@@ -60,6 +62,9 @@ func TestWarnings(t *testing.T) {
 		fileOf(`{"type":"object","requierd":["a"]}`): `#/properties/E has the unknown keyword "requierd", ` +
 			`which is ignored; did you mean required?`,
 		fileOf(`{"type":"object","nullable":true}`):                               "has nullable",
+		fileOf(`{"anyOf":[{"type":"object"},{"type":"null"}]}`):                   "an event without data fits",
+		fileOf(`{"discriminator":{"propertyName":"a"}}`):                          "ignored without oneOf",
+		fileOf(`{"contentSchema":{}}`):                                            "has contentSchema, which is not checked",
 		fileOf(`{"type":"object","minLength":1}`):                                 "ignored unless the value is a string",
 		fileOf(`{"properties":{"a":{}}}`):                                         `has no "type": "object"`,
 		fileOf(`{"type":"object","properties":{"a":{"format":"uri"}}}`):           "these formats are not checked: uri;",
@@ -114,6 +119,19 @@ func TestFilesOfTools(t *testing.T) {
 	}
 }
 
+func TestNamesThatLookLikeMore(t *testing.T) {
+	const named = `{"$id":"#/properties/E","type":"string"}`
+	for file, data := range map[string]string{
+		`{"$schema":"http://json-schema.org/draft-07/schema#","properties":{"E":{"properties":{"a":` + named + `,"b":` +
+			named + `}}}}`: `{"b":{}}`,
+		fileOf(`{"dependentRequired":{"items":["a"]},"properties":{"b":{"prefixItems":[{"type":"null"}]}}}`): `{"b":[1]}`,
+	} {
+		if got := verdict(mustCompile(t, file), "E", data); !strings.HasPrefix(got, "type: /b") {
+			t.Errorf("%s against %s: %q", data, file, got)
+		}
+	}
+}
+
 func TestFromText(t *testing.T) {
 	for text, want := range map[string]string{
 		"b: 1\na: [x, 'y', 1.10, 0x1f, ~, True, yes, 2027-01-01, 9007199254740993]\n200: \"<\"": `{"b":1,"a":["x","y",1.10,31,null,true,"yes","2027-01-01",9007199254740993],"200":"<"}`,
@@ -149,6 +167,8 @@ func TestDescribe(t *testing.T) {
 		"placed":{"type":"object","required":["at"],"properties":{
 			"at":{"anyOf":[{"type":"string","format":"date"},{"type":"null"}],"description":"The day."},
 			"parts":{"type":"array","items":{"$ref":"#/$defs/placed"}},
+			"size":{"anyOf":[{"const":"small"},{"type":"string"}]},
+			"span":{"anyOf":[{"const":0},{"type":"string","format":"date"}]},
 			"state":{"enum":["open","paid"]},
 			"prices":{"type":"object","additionalProperties":{"type":"number"}}}}}}`)
 	var got []string
@@ -162,7 +182,8 @@ func TestDescribe(t *testing.T) {
 	if want := []string{
 		"Blob: anything Deprecated.", "Placed: object An order.", "at: string (date) or null true The day.",
 		"parts: array false",
-		"parts[]: object false", "prices: object false", "prices.*: number false", `state: string ("open", "paid") false`,
+		"parts[]: object false", "prices: object false", "prices.*: number false", "size: string false",
+		"span: string or integer (date, 0) false", `state: string ("open", "paid") false`,
 	}; !slices.Equal(got, want) {
 		t.Errorf("%q, want %q", got, want)
 	}

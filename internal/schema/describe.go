@@ -81,28 +81,45 @@ func descriptionOf(parts []part) (text string) {
 	for _, p := range parts {
 		text = cmp.Or(text, p.Description)
 	}
-	if slices.ContainsFunc(parts, func(p part) bool { return p.Deprecated }) {
+	if slices.ContainsFunc(parts, func(p part) bool { return p.Deprecated && !p.optional }) {
 		text = strings.TrimSpace("Deprecated. " + text)
 	}
 	return shorten(text, maxDescription)
 }
 
+// kindOf names the JSON types, with the values and formats if they are all that the value can be.
 func (d *describer) kindOf(all []*subschema, parts []part) string {
 	var k kinds
 	for _, s := range all {
-		k |= d.kinds.of(s)
-	}
-	text, values, detail := k.list(false), new(valueSet), ""
-	for _, p := range parts {
-		if detail = cmp.Or(detail, shorten(p.format, 40)); p.values != nil && len(values.list) <= mostShown {
-			values.add(p.values.first()...)
+		if own := d.kinds.of(s); own != anyKind { // otherwise it only refines another
+			k |= own
 		}
 	}
-	if detail = cmp.Or(values.String(), detail); detail == "" {
-		return text
+	if k == 0 && slices.ContainsFunc(all, func(s *subschema) bool { return d.kinds.of(s) == anyKind }) {
+		k = anyKind
 	}
-	first, rest, _ := strings.Cut(text, " ")
-	return strings.TrimSpace(first + " (" + detail + ") " + rest)
+	values, details := new(valueSet), []string{}
+	for _, p := range parts {
+		switch format := shorten(p.format, 40); {
+		case p.values != nil:
+			values.add(p.values.first()...)
+		case format != "" && !slices.Contains(details, format) && len(details) < mostShown:
+			details = append(details, format)
+		case format == "" && p.isChoice && p.kinds&^kindNull != 0 && !slices.ContainsFunc(p.edges, edge.inPlace):
+			return k.list(false)
+		}
+	}
+	if values.list != nil {
+		details = append(details, values.String())
+	}
+	if len(details) == 0 {
+		return k.list(false)
+	}
+	text, isNullable := strings.CutSuffix(k.list(false), " or null")
+	if text += " (" + strings.Join(details, ", ") + ")"; isNullable {
+		text += " or null"
+	}
+	return text
 }
 
 // fields adds the fields and items of a value. above has the subschemas of the values that contain it.

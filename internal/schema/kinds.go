@@ -72,19 +72,21 @@ type format struct {
 	example string
 }
 
-var formats = map[string]*format{
-	"date":      {isDate, "a date such as 2030-12-31"},
-	"date-time": {isDateTime, "a date and time with a zone, such as 2030-12-31T23:59:00Z"},
-	"uuid":      {isUUID, "a UUID"},
-}
-
-// formatNamed returns nil for a format that is only an annotation. Pydantic adds the version to uuid.
-func formatNamed(name string) *format {
-	if strings.TrimRight(name, "12345678") == "uuid" {
-		name = "uuid"
+var formats = func() map[string]*format {
+	all := map[string]*format{
+		"date":      {isDate, "a date such as 2030-12-31"},
+		"date-time": {isDateTime, "a date and time with a zone, such as 2030-12-31T23:59:00Z"},
+		"uuid":      {isUUID, "a UUID"},
 	}
-	return formats[name]
-}
+	for _, version := range strings.Split("12345678", "") { // as Pydantic writes and reads them
+		fits := func(s string) bool { return isUUID(s) && s[14:15] == version && strings.Contains("89abAB", s[19:20]) }
+		all["uuid"+version] = &format{fits, "a UUID of version " + version}
+	}
+	return all
+}()
+
+// formatNamed returns nil for a format that is only an annotation.
+func formatNamed(name string) *format { return formats[name] }
 
 func isDate(s string) bool {
 	_, err := time.Parse(time.DateOnly, s[:min(len(s), len(time.DateOnly)+1)]) // an error has a copy of its text

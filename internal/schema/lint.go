@@ -64,6 +64,9 @@ func (l *lint) keywords(s *subschema, raw object) (asserts []string) {
 	for _, keyword := range sortedKeys(raw) {
 		since, isAssertion := assertions[keyword]
 		switch {
+		case keyword == "discriminator" && raw["oneOf"] == nil && raw["anyOf"] == nil &&
+			kindOf(raw[keyword]) == kindObject:
+			l.add(s, "has a discriminator, which is ignored without oneOf; list the subtypes there")
 		case slices.Contains(annotations, keyword), strings.HasPrefix(keyword, "x-"):
 		case keyword == "nullable":
 			l.add(s, `has nullable, which JSON Schema ignores; add "null" to its type`)
@@ -114,6 +117,8 @@ func (l *lint) types(f *File) {
 		}
 		if s := f.types[name][0].resolved(); k == anyKind && len(s.Required)+len(s.Properties) > 0 {
 			l.add(s, `has no "type": "object", so data of any other type fits, and so does an event without data`)
+		} else if k == kindObject|kindNull {
+			l.add(s, "allows null, so an event without data fits; do not make a type's field optional in Pydantic")
 		}
 	}
 	if 2*plain > len(f.types) {

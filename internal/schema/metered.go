@@ -2,6 +2,7 @@ package schema
 
 import (
 	"encoding/json"
+	"math"
 	"math/big"
 	"strconv"
 	"strings"
@@ -50,7 +51,9 @@ func (m *metered) copyOf(s *subschema) *jsonschema.Schema {
 	c := new(*s.Schema) // its unexported fields say what it evaluates
 	c.Location, c.DraftVersion = strconv.Itoa(len(m.copies)), 2020
 	m.copies[s], m.sources[c.Location] = c, s
-	g := &guard{metered: m, subschema: s, checked: formatNamed(s.format), lookUps: lookUpsOf(s.Required)}
+	g := &guard{metered: m, subschema: s, guarded: c, checked: formatNamed(s.format), lookUps: lookUpsOf(s.Required)}
+	g.above = max(floatOf(s.Minimum, -1), floatOf(s.ExclusiveMinimum, -1))
+	g.below = min(floatOf(s.Maximum, 1), floatOf(s.ExclusiveMaximum, 1))
 	// The library calls Format before it does anything whose cost depends on the value, except for these.
 	c.Format = &jsonschema.Format{Validate: g.check}
 	c.Types, c.Const, c.Enum, c.UniqueItems = nil, nil, nil, false
@@ -154,11 +157,14 @@ func (p propertyNames) Validate(ctx *jsonschema.ValidatorContext, v value) {
 type guard struct {
 	*metered
 	*subschema
+	guarded *jsonschema.Schema
 	checked *format
 	tags    []edge // checked first, so that the library does not descend into each alternative
 
 	inPlace, perField, perItem int // how many subschemas may apply to the value, to a field, and to an item
 	lookUps                    int // of names in an object
+
+	above, below float64 // the bounds of a number, rounded
 }
 
 // longName is the length for which a name counts as one more to look up.
@@ -213,6 +219,7 @@ func (g *guard) check(v value) error {
 	case json.Number:
 		g.meter.charge(len(v))
 		work = g.workOfBounds(v)
+		g.setBounds(v)
 	}
 	if g.tracks {
 		g.meter.charge(2 * workPerField * size * (1 + g.inPlace))
@@ -258,6 +265,29 @@ func (m *metered) areUnique(all []value) bool {
 		seen[string(m.key)] = true
 	}
 	return true
+}
+
+// floatOf rounds a bound. For none, it returns the infinity with the sign.
+func floatOf(bound *big.Rat, sign int) float64 {
+	if bound == nil {
+		return math.Inf(sign)
+	}
+	f, _ := bound.Float64()
+	return f
+}
+
+// setBounds spares the library its fractions if the number is within the bounds even when all are rounded. That is a
+// third of an ordinary check.
+func (g *guard) setBounds(n json.Number) {
+	c := g.guarded
+	c.Minimum, c.Maximum = g.Minimum, g.Maximum
+	c.ExclusiveMinimum, c.ExclusiveMaximum = g.ExclusiveMinimum, g.ExclusiveMaximum
+	if len(n) > 16 || strings.ContainsAny(string(n), "eE") { // parsing it may be slow
+		return
+	}
+	if f, _ := n.Float64(); g.above < f && f < g.below {
+		c.Minimum, c.Maximum, c.ExclusiveMinimum, c.ExclusiveMaximum = nil, nil, nil, nil
+	}
 }
 
 func (g *guard) workOfBounds(n json.Number) (work int) {

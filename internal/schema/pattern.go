@@ -62,6 +62,9 @@ type translator struct {
 	rest  string
 	all   *patterns
 	folds bool // a flag may have turned on case folding
+
+	leading  string // the flags at the start of the pattern, which apply in lookarounds too
+	hasFlags bool   // there are others
 }
 
 const (
@@ -94,12 +97,15 @@ func (t *translator) skip(prefix string) (has bool) {
 func (t *translator) body(p *pattern, depth int) bool {
 	var out strings.Builder
 	dot := `[^\n\r\x{2028}\x{2029}]`
+	if out.WriteString(t.leading); strings.Contains(t.leading, "s") {
+		dot = "."
+	}
 	for open := 0; t.rest != "" && (open > 0 || t.rest[0] != ')') && p.err == nil; {
 		switch c := t.rest[0]; {
 		case c == '\\':
 			out.WriteString(t.escape(false))
 		case c == '[':
-			t.class(&out)
+			p.err = t.class(&out)
 		case t.skip("."):
 			out.WriteString(dot)
 		case t.skip(")"):
@@ -112,6 +118,11 @@ func (t *translator) body(p *pattern, depth int) bool {
 			out.WriteString("()")
 		case inlineFlags.MatchString(t.rest):
 			flags := t.take(len(inlineFlags.FindString(t.rest)))
+			if depth == 0 && out.Len() == 0 && strings.HasSuffix(flags, ")") {
+				t.leading = flags
+			} else {
+				t.hasFlags = true
+			}
 			out.WriteString(flags)
 			t.folds = t.folds || strings.Contains(flags, "i")
 			if strings.Contains(flags, "s") {
@@ -136,6 +147,8 @@ func (t *translator) look(parent *pattern, depth int) error {
 	p := &pattern{behind: strings.Contains(opening, "<"), negated: strings.Contains(opening, "!")}
 	parent.looks = append(parent.looks, p)
 	switch {
+	case t.hasFlags:
+		return errors.New("it has a lookaround after a flag; put flags such as (?i) at its start")
 	case depth == maxLookDepth:
 		return fmt.Errorf("its lookarounds are nested more than %d deep", maxLookDepth)
 	case t.body(p, depth+1) && !t.skip(")"):
@@ -144,14 +157,14 @@ func (t *translator) look(parent *pattern, depth int) error {
 	return p.err
 }
 
-func (t *translator) class(out *strings.Builder) {
+func (t *translator) class(out *strings.Builder) error {
 	switch {
 	case t.skip("[]"):
 		out.WriteString(`[^\x00-\x{10ffff}]`)
-		return
+		return nil
 	case t.skip("[^]"):
 		out.WriteString(`[\x00-\x{10ffff}]`)
-		return
+		return nil
 	}
 	out.WriteString(t.take(1))
 	for afterSet := false; t.rest != "" && t.rest[0] != ']'; {
@@ -159,6 +172,8 @@ func (t *translator) class(out *strings.Builder) {
 		switch c := t.rest[0]; {
 		case c == '\\':
 			out.WriteString(t.escape(true))
+		case strings.HasPrefix(t.rest, "&&["):
+			return errors.New("an intersection of classes is not supported; use a lookahead")
 		case c == '[' && posixClass.MatchString(t.rest):
 			out.WriteString(t.take(len(posixClass.FindString(t.rest))))
 		case c == '[', c == '-' && (afterSet || len(t.rest) > 2 && t.rest[1] == '\\' &&
@@ -170,6 +185,7 @@ func (t *translator) class(out *strings.Builder) {
 		afterSet = isSet
 	}
 	out.WriteString(t.take(min(1, len(t.rest))))
+	return nil
 }
 
 func (t *translator) escape(inClass bool) string {

@@ -276,6 +276,8 @@ func TestPatterns(t *testing.T) {
 	for _, c := range [][3]string{ // a pattern, a text that it matches, and one that it does not
 		{`^(?=.*\d)(?=.*[A-Z]).{4,}$`, "abC1", "abc1"},
 		{`^(?!.*--)[a-z-]+$`, "a-b", "a--b"},
+		{`(?i)^(?!admin$)[a-z]+$`, "Ann", "ADMIN"},
+		{`(?s)^(?!.*x).*$`, "a\nb", "a\nx"},
 		{`(?<!a)b`, "ab b", "ab"},
 		{`(?<=^a+)b`, "aab", "cab"},
 		{`^(?:(?=a(?!b))\w)+$`, "aa", "ab"},

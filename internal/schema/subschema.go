@@ -16,6 +16,7 @@ type subschema struct {
 
 	asserts  []string // the keywords in it that can refuse a value
 	kinds    kinds    // the JSON types that its own keywords admit
+	declared kinds    // the same, apart from a not that retires it
 	values   *valueSet
 	content  string  // its contentEncoding and contentMediaType, which only readers use
 	assumed  *member // its default

@@ -66,11 +66,29 @@ func surveyOf(doc value) (*survey, error) {
 	}
 	// TypeBox repeats a named type with its $id wherever it is used.
 	for _, o := range s.repeatedID {
-		id := o["$id"]
+		id, _ := o["$id"].(string)
+		if strings.HasPrefix(id, "#") || !hasReferences(o) { // it is an ordinary subschema
+			delete(o, "$id")
+			continue
+		}
 		maps.DeleteFunc(o, func(keyword string, _ value) bool { return !slices.Contains(describing, keyword) })
 		o["$ref"] = id
 	}
 	return s, nil
+}
+
+// hasReferences reports whether the meaning of a subschema may depend on its $id.
+func hasReferences(v value) bool {
+	if list, is := v.([]value); is {
+		return slices.ContainsFunc(list, hasReferences)
+	}
+	o, _ := v.(object)
+	for name, field := range o {
+		if slices.Contains([]string{"$ref", "$anchor", "$dynamicRef", "$dynamicAnchor"}, name) || hasReferences(field) {
+			return true
+		}
+	}
+	return false
 }
 
 func (s *survey) workOfTarget(ref string) int64 {
@@ -104,7 +122,8 @@ func (s *survey) walk(v value, name string, at place) (work int64) {
 	case string:
 		own += 1000 + 40*int64(len(v))
 	case []value:
-		s.tuples = s.tuples || name == "items" && !at.isData
+		s.tuples = s.tuples || name == "items" && !at.isData &&
+			(len(v) == 0 || kindOf(v[0]) != kindString) // dependentRequired may have a field of that name
 		for i, item := range v {
 			inner.pointer = at.pointer + 6
 			w := s.walk(item, strconv.Itoa(i), inner)

@@ -15,6 +15,9 @@ import (
 type Version struct {
 	api.SchemaRecord
 	violations *atomic.Uint64 // of all versions of the name
+	// promised is the last version of the name, up to this one, that refused or was forced. A version that only warns
+	// promises nothing to readers, and takes no promise back. It is nil if there is none.
+	promised *Version
 
 	once sync.Once
 	file *File
@@ -40,7 +43,10 @@ func (t *Table) With(r api.SchemaRecord) *Table {
 	maps.Copy(next.named, t.named)
 	v := &Version{SchemaRecord: r, violations: new(atomic.Uint64)}
 	if old := t.named[r.Name]; old != nil {
-		v.violations = old.violations
+		v.violations, v.promised = old.violations, old.promised
+	}
+	if !r.Warn || r.Forced {
+		v.promised = v
 	}
 	if next.named[r.Name] = v; r.Deleted {
 		delete(next.named, r.Name)

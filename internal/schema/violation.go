@@ -165,7 +165,7 @@ func (f fault) words() (rule, message string) {
 	}
 	switch k := f.ErrorKind.(type) {
 	case *kind.InvalidJsonValue:
-		return ruleJSON, "must be JSON"
+		return ruleJSON, "must be JSON, but has come as bytes: in data_base64, or with another content type"
 	case *kind.Minimum:
 		return "minimum", "must be at least " + digitsOf(k.Want)
 	case *kind.Maximum:
