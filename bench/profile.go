@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"regexp"
 	"slices"
@@ -16,9 +17,10 @@ const profileLength = 10 * time.Second
 
 // profiled is where the processor time of Quorate's three nodes went under one load.
 type profiled struct {
-	Load  string
-	Rate  float64            // acknowledged appends per second during the profile
-	Micro map[string]float64 // microseconds per append for all three nodes together, by part
+	Load   string
+	Rate   float64            // acknowledged appends per second during the profile
+	Micro  map[string]float64 // microseconds per append for all three nodes together, by part
+	Counts counts             // per append and node
 }
 
 // parts are the categories of a CPU profile. A sample belongs to the first part that matches its stack
@@ -102,13 +104,18 @@ func (b *bench) profileOf(ctx context.Context, q *quorate, row *result) error {
 		}
 		b.progress("profile of %s", name)
 		samples := make([]*profile.Profile, 3)
+		var before, after counts
 		sampled := make(chan error, 1)
 		go func() { // exits when sampling is over or ctx is done
 			wait(ctx, time.Second) // while the load begins
-			sampled <- all(3, 3, func(i int) (err error) {
+			var errs [3]error
+			before, errs[0] = q.counts(ctx)
+			errs[1] = all(3, 3, func(i int) (err error) {
 				samples[i], err = q.sample(ctx, i, profileLength)
 				return err
 			})
+			after, errs[2] = q.counts(ctx)
+			sampled <- errors.Join(errs[:]...)
 		}()
 		rate, err := load(ctx, from, row, workload{clients: k.clients, shared: k.service, stores: k.stores, size: 256},
 			profileLength+2*time.Second)
@@ -118,7 +125,7 @@ func (b *bench) profileOf(ctx context.Context, q *quorate, row *result) error {
 		if err != nil {
 			return err
 		}
-		p := profiled{name, rate, map[string]float64{}}
+		p := profiled{name, rate, map[string]float64{}, after.per(before, rate*profileLength.Seconds())}
 		for _, s := range samples {
 			for part, spent := range timeByPart(s) {
 				p.Micro[part] += spent.Seconds() / profileLength.Seconds() / rate * 1e6
@@ -199,5 +206,8 @@ func profileTable(profiles []profiled) string {
 		return sum
 	})
 	line("appends/s meanwhile", func(p profiled) float64 { return p.Rate })
+	line("per append and node: allocations", func(p profiled) float64 { return p.Counts.Allocations })
+	line("per append and node: allocated bytes", func(p profiled) float64 { return p.Counts.Bytes })
+	line("per 100 appends and node: reads and writes", func(p profiled) float64 { return 100 * p.Counts.ReadsAndWrites })
 	return b.String()
 }

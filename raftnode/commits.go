@@ -169,13 +169,10 @@ func (k *commits) inject() {
 
 // deliver hands a notice to raft. done is false if the entry has not arrived yet.
 func (k *commits) deliver(n notice) (done bool) {
-	id := raft.ServerID(k.group.node.ServerID())
+	id, from := raft.ServerID(k.group.trans.LocalAddr()), []byte(n.from)
 	req := &raft.AppendEntriesRequest{
-		RPCHeader: raft.RPCHeader{
-			ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(n.from),
-			Addr: k.group.trans.EncodePeer(raft.ServerID(n.from), raft.ServerAddress(n.from)),
-		},
-		Term: n.c.term, PrevLogEntry: n.c.index, PrevLogTerm: n.c.entryTerm, LeaderCommitIndex: n.c.index,
+		RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: from, Addr: from},
+		Term:      n.c.term, PrevLogEntry: n.c.index, PrevLogTerm: n.c.entryTerm, LeaderCommitIndex: n.c.index,
 	}
 	// Checked here, because the transport does not inspect a request to this server itself.
 	if k.group.newcomer.admits(k.group.raft, req.RPCHeader) != nil {

@@ -115,9 +115,11 @@ func tagsIn(h map[string]string) ([]string, *api.Error) {
 
 // tagsOf reads tags that are separated by commas, or are JSON lists, one from each header.
 func tagsOf(list string) (tags []string, _ *api.Error) {
+	if list == "" {
+		return nil, nil
+	}
 	var lists [][]string
 	switch {
-	case list == "":
 	case strings.Count(list, ",") > 10*api.MaxTags: // a few too many get the usual error, once they are split
 		return nil, api.ErrTooLarge.With("an event may have %d tags; nothing was written", api.MaxTags)
 	case list[0] == '[' && json.Unmarshal([]byte("["+list+"]"), &lists) == nil:
@@ -130,7 +132,6 @@ func tagsOf(list string) (tags []string, _ *api.Error) {
 	default:
 		return nil, api.ErrBadRequest.With("tags must be a list of strings, or one string with commas")
 	}
-	return tags, nil
 }
 
 // unwrapTags removes the brackets and quotes of a list as Python or Java prints it, or as people type it.

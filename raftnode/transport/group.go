@@ -38,6 +38,7 @@ type Group struct {
 	refusalLogged atomic.Int64 // when a refused request was last logged, in Unix nanoseconds
 	transport     *Transport
 	key           string
+	localAddr     []byte
 	consumer      chan raft.RPC
 	beats         *inbox[request]
 	votes         *inbox[request]
@@ -60,6 +61,7 @@ var (
 
 func newGroup(t *Transport, key string) *Group {
 	g := &Group{transport: t, key: key, consumer: make(chan raft.RPC), done: make(chan struct{})}
+	g.localAddr = []byte(g.LocalAddr())
 	g.transfers, g.endTransfers = context.WithCancel(t.ctx)
 	box := func() *inbox[request] {
 		answer := make(chan raft.RPCResponse, 1)
@@ -78,8 +80,13 @@ func (g *Group) Consumer() <-chan raft.RPC { return g.consumer }
 // LocalAddr returns this server's address: its id.
 func (g *Group) LocalAddr() raft.ServerAddress { return raft.ServerAddress(g.transport.cfg.LocalID) }
 
-// EncodePeer returns the server's address as bytes.
-func (g *Group) EncodePeer(_ raft.ServerID, addr raft.ServerAddress) []byte { return []byte(addr) }
+// EncodePeer returns the server's address as bytes, which nobody may change. Raft asks for its own in every message.
+func (g *Group) EncodePeer(_ raft.ServerID, addr raft.ServerAddress) []byte {
+	if addr == g.LocalAddr() {
+		return g.localAddr
+	}
+	return []byte(addr)
+}
 
 // DecodePeer returns what EncodePeer was given.
 func (g *Group) DecodePeer(b []byte) raft.ServerAddress { return raft.ServerAddress(b) }

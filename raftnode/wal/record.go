@@ -57,15 +57,17 @@ const (
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 func checksum(domain byte, id GroupID, key, payload []byte) uint32 {
-	// Keys are short. crc32.Update makes its argument escape to the heap, so put all the parts into one
-	// array.
 	var room [1 + groupIDSize + 2 + 64]byte
 	ctx := append(room[:0], domain)
 	ctx = binary.BigEndian.AppendUint64(ctx, id.Store)
 	ctx = binary.BigEndian.AppendUint64(ctx, id.Incarnation)
 	ctx = binary.BigEndian.AppendUint16(ctx, uint16(len(key)))
 	ctx = append(ctx, key...)
-	return crc32.Update(crc32.Update(0, castagnoli, ctx), castagnoli, payload)
+	crc := ^uint32(0)
+	for _, b := range ctx { // it is short, and crc32.Update would move it to the heap
+		crc = castagnoli[byte(crc)^b] ^ crc>>8
+	}
+	return crc32.Update(^crc, castagnoli, payload)
 }
 
 // seal writes the checksum of b[sealSize:] into b[:sealSize] and returns b.

@@ -59,6 +59,7 @@ type FSM struct {
 	// file guards db, reserved, and the opening and closing of snapshot streams. Restore, grow and Close lock
 	// it exclusively to replace the file.
 	file     sync.RWMutex
+	release  func()   // file.RUnlock, which would be allocated for each use
 	db       *bolt.DB // nil after Close; see acquire
 	reserved int64    // address space reserved for the file's memory map
 
@@ -138,7 +139,7 @@ func Open(cfg Config) (*FSM, error) {
 		bounds:  runs.UsualBounds,
 		streams: make(map[*snapshotStream]struct{}),
 	}
-	f.room = sync.NewCond(&f.mu)
+	f.room, f.release = sync.NewCond(&f.mu), f.file.RUnlock
 	f.sweep.limit, f.sweep.least = sweepEvents, holesAt
 	file, err := openFile(cfg.Path, cfg)
 	if err != nil {
@@ -166,7 +167,7 @@ func (f *FSM) acquireUncounted() (release func(), err error) {
 		f.file.RUnlock()
 		return nil, fmt.Errorf("state machine %s: %w", f.cfg.Path, ErrClosed)
 	}
-	return f.file.RUnlock, nil
+	return f.release, nil
 }
 
 // Uses counts how often the file was accessed. While the count is unchanged, so is the result of Info.
