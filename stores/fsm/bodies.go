@@ -2,8 +2,10 @@ package fsm
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"fmt"
+	"iter"
 
 	"github.com/klauspost/compress/s2"
 	bolt "go.etcd.io/bbolt"
@@ -15,10 +17,13 @@ import (
 //
 //	reference  the record's CRC32C (4) · 0 (1) · offset · length of the body · length of the record (uvarint each) ·
 //	           the record's front · CRC32C over position and all this (4)
-//	bodies     offset / blockSize (8) → leading zeroes (2) · the bytes up to the trailing zeroes
+//	bodies     offset / blockSize (8) → its pieces: the bytes between long runs of zeroes
+//	piece      where it begins in the block (2), with the high bit set if another follows · if so, its length (2) ·
+//	           its bytes
+//	meta       bodies → the string's length (8) · CRC32C over key and length (4)
 //
-// No record has the 0, since streams are numbered from 1. The body is S2 unless the two lengths are equal. The bucket's
-// sequence is the string's length. Bytes that belong to no body are zero, and a block of zeroes is left out.
+// No record has the 0, since streams are numbered from 1. The body is S2 unless the two lengths are equal.
+// Bytes that belong to no body are zero, and a block of zeroes is left out.
 var bucketBodies = []byte("bodies")
 
 const (
@@ -26,6 +31,7 @@ const (
 	// blockSize makes two blocks fill a page of 4 KiB, with bbolt's headers and their keys. bbolt puts at least two
 	// values into a page, so values of other sizes waste up to half of it.
 	blockSize = (4096-16)/2 - 16 - 8 - 2
+	hasNext   = 1 << 15
 )
 
 // reference says where a packed record is.
@@ -33,6 +39,8 @@ type reference struct {
 	offset, length, size uint64
 	front                []byte
 }
+
+func isLarge(record []byte) bool { return len(record) >= packFrom }
 
 func isReference(value []byte) bool { return len(value) > 4 && value[4] == 0 }
 
@@ -52,18 +60,20 @@ type packer struct {
 	tx      *bolt.Tx
 	bodies  *bolt.Bucket // nil until a record is packed
 	end     uint64
-	block   []byte // the last one, after two bytes of room
+	block   []byte // the last one
 	scratch []byte
 }
 
 // pack returns the reference that stands for the record.
 func (p *packer) pack(position uint64, record []byte) (_ []byte, err error) {
 	if p.bodies == nil {
+		if p.end, err = endOfBodies(p.tx); err != nil {
+			return nil, err
+		}
 		if p.bodies, err = p.tx.CreateBucketIfNotExists(bucketBodies); err != nil {
 			return nil, err
 		}
-		p.bodies.FillPercent, p.end = 1, p.bodies.Sequence()
-		p.block = readBlock(p.bodies, p.end/blockSize)
+		p.bodies.FillPercent, p.block = 1, readBlock(p.bodies, p.end/blockSize)
 	}
 	body := record
 	if p.scratch = s2.Encode(p.scratch[:cap(p.scratch)], record); len(p.scratch) < len(record)-len(record)/8 {
@@ -77,10 +87,10 @@ func (p *packer) pack(position uint64, record []byte) (_ []byte, err error) {
 	}
 	ref = append(ref, record[4:len(record)-len(r.Rest())]...)
 	for len(body) > 0 && err == nil {
-		n := copy(p.block[2+p.end%blockSize:], body)
+		n := copy(p.block[p.end%blockSize:], body)
 		if body, p.end = body[n:], p.end+uint64(n); p.end%blockSize == 0 {
 			err = writeBlock(p.bodies, p.end/blockSize-1, p.block)
-			p.block = make([]byte, 2+blockSize)
+			clear(p.block)
 		}
 	}
 	return binary.BigEndian.AppendUint32(ref, checksum(position, ref)), err
@@ -93,56 +103,118 @@ func (p *packer) finish() error {
 	if err := writeBlock(p.bodies, p.end/blockSize, p.block); err != nil {
 		return err
 	}
-	return p.bodies.SetSequence(p.end)
+	return p.tx.Bucket(bucketMeta).Put(bucketBodies, seal(bucketBodies, u64(p.end)))
 }
 
-// readBlock returns a copy of a block with its zeroes, after two bytes of room.
+// endOfBodies returns the string's length. A wrong one would have new bodies overwrite old ones.
+func endOfBodies(tx *bolt.Tx) (uint64, error) {
+	if tx.Bucket(bucketBodies) == nil {
+		return 0, nil
+	}
+	end, err := unseal(bucketBodies, tx.Bucket(bucketMeta).Get(bucketBodies))
+	return parseU64(end), err
+}
+
+// pieces yields those of a stored block, each with where it begins.
+func pieces(stored []byte) iter.Seq2[int, []byte] {
+	return func(yield func(int, []byte) bool) {
+		for len(stored) >= 2 {
+			head, piece := binary.BigEndian.Uint16(stored), stored[2:]
+			if stored = nil; head&hasNext != 0 && len(piece) >= 2 {
+				end := min(2+int(binary.BigEndian.Uint16(piece)), len(piece))
+				piece, stored = piece[2:end], piece[end:]
+			}
+			if !yield(int(head&^hasNext), piece) {
+				return
+			}
+		}
+	}
+}
+
+// readBlock returns a copy of a block with its zeroes.
 func readBlock(bodies *bolt.Bucket, number uint64) []byte {
-	block := make([]byte, 2+blockSize)
-	copyFromBlock(block[2:], 0, bodies.Get(u64(number)))
+	block := make([]byte, blockSize)
+	copyFromBlock(block, 0, bodies.Get(u64(number)))
 	return block
 }
 
 // copyFromBlock copies the bytes of a stored block, from the given one on, into zeroes.
 func copyFromBlock(to []byte, from int, stored []byte) {
-	if len(stored) < 2 {
-		return
-	}
-	if zeroes, rest := int(binary.BigEndian.Uint16(stored)), stored[2:]; zeroes <= from {
-		copy(to, rest[min(from-zeroes, len(rest)):])
-	} else {
-		copy(to[min(zeroes-from, len(to)):], rest)
+	for begin, piece := range pieces(stored) {
+		if begin <= from {
+			copy(to, piece[min(from-begin, len(piece)):])
+		} else {
+			copy(to[min(begin-from, len(to)):], piece)
+		}
 	}
 }
 
-// writeBlock takes over a block in the form of readBlock.
+// longRun is the zeroes that end a piece.
+var longRun = make([]byte, 32)
+
 func writeBlock(bodies *bolt.Bucket, number uint64, block []byte) error {
-	rest := bytes.TrimLeft(block[2:], "\x00")
-	zeroes := blockSize - len(rest)
-	if rest = bytes.TrimRight(rest, "\x00"); len(rest) == 0 {
+	block = bytes.TrimRight(block, "\x00")
+	stored := make([]byte, 0, 2+len(block))
+	for rest := block; len(rest) > 0; {
+		rest = bytes.TrimLeft(rest, "\x00")
+		begin, length := uint16(len(block)-len(rest)), bytes.Index(rest, longRun)
+		if length < 0 {
+			stored = append(binary.BigEndian.AppendUint16(stored, begin), rest...)
+			return bodies.Put(u64(number), stored)
+		}
+		stored = binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(stored, begin|hasNext), uint16(length))
+		stored, rest = append(stored, rest[:length]...), rest[length:]
+	}
+	return nil
+}
+
+// releaseBody turns the body of an event into zeroes, if it has one.
+func releaseBody(tx *bolt.Tx, position uint64) (err error) {
+	bodies, events := tx.Bucket(bucketBodies), tx.Bucket(bucketEvents)
+	if bodies == nil {
 		return nil
 	}
-	binary.BigEndian.PutUint16(block[zeroes:], uint16(zeroes))
-	return bodies.Put(u64(number), block[zeroes:2+zeroes+len(rest)])
-}
-
-// release turns a body into zeroes.
-func (ref *reference) release(tx *bolt.Tx) error {
-	bodies := tx.Bucket(bucketBodies)
-	bodies.FillPercent = 1
-	for at, end := ref.offset, ref.offset+ref.length; at < end; {
+	value := events.Get(u64(position))
+	ref, ok := referenceOf(position, value)
+	at, end := ref.offset, ref.offset+ref.length
+	if !ok {
+		if _, damage := checkRecord(position, value); damage == nil {
+			return nil
+		}
+		at, end, err = gapAt(tx, position) // it may be a damaged reference
+	}
+	// bbolt merges a changed page with its neighbour while it has less than half of this, and then splits the result
+	// into full pages. So a run of pages with holes becomes a shorter run.
+	bodies.FillPercent = 64
+	for at < end && err == nil {
 		number, from := at/blockSize, at%blockSize
 		n, block := min(blockSize-from, end-at), readBlock(bodies, number)
-		clear(block[2+from:][:n])
-		if err := bodies.Delete(u64(number)); err != nil { // only pages from which something was deleted are merged
-			return err
-		}
-		if err := writeBlock(bodies, number, block); err != nil {
-			return err
+		clear(block[from:][:n])
+		if err = bodies.Delete(u64(number)); err == nil { // only pages from which something was deleted are merged
+			err = writeBlock(bodies, number, block)
 		}
 		at += n
 	}
-	return nil
+	return err
+}
+
+// gapAt returns the part of the string between the sound references before and after the position.
+func gapAt(tx *bolt.Tx, position uint64) (begin, end uint64, err error) {
+	events := tx.Bucket(bucketEvents)
+	for p := position - 1; p > 0; p-- {
+		if ref, ok := referenceOf(p, events.Get(u64(p))); ok {
+			begin = ref.offset + ref.length
+			break
+		}
+	}
+	c := events.Cursor()
+	for k, value := c.Seek(u64(position)); k != nil; k, value = c.Next() {
+		if ref, ok := referenceOf(parseU64(k), value); ok {
+			return begin, ref.offset, nil
+		}
+	}
+	end, err = endOfBodies(tx)
+	return begin, end, err
 }
 
 // unpacker reads packed records in one transaction.
@@ -227,12 +299,15 @@ func (d *disk) verifyBodies(stop func() error) error {
 		return err
 	}
 	err = bodies.ForEach(func(_, stored []byte) error {
-		stray += nonZero(stored[min(2, len(stored)):])
+		for _, piece := range pieces(stored) {
+			stray += nonZero(piece)
+		}
 		return stop()
 	})
-	if err == nil && (stray != 0 || end > bodies.Sequence()) {
+	next, damage := endOfBodies(d.tx)
+	if err = cmp.Or(err, damage); err == nil && (stray != 0 || end > next) {
 		err = fmt.Errorf("%w: bodies: %d bytes belong to no event; the last ends at %d, and the next would begin at %d",
-			ErrDamaged, stray, end, bodies.Sequence())
+			ErrDamaged, stray, end, next)
 	}
 	return err
 }

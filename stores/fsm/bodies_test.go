@@ -140,7 +140,53 @@ func TestErasingPackedEvents(t *testing.T) {
 	succeed(t, f.Verify(t.Context()))
 }
 
-// Each flipped bit is found. Where the events can be healed, nothing of their damaged bodies stays.
+// Bodies that are much smaller than a block leave holes in it.
+func TestErasingEveryOtherPackedEventFreesSpace(t *testing.T) {
+	f := openOnDisk(t, "a")
+	fillWith(t, f, 5000, 500, func(random *rand.Rand) []byte {
+		return append(testevents.RandomText(random, 400), bytes.Repeat([]byte(" "), 1000)...)
+	})
+	before, _ := f.Bytes()
+	for i := 0; i < 10; i += 2 {
+		carry(t, f, eraseOf(fmt.Sprint("s", i)))
+	}
+	succeed(t, errors.Join(scrubAll(f.Scrub()), f.Verify(t.Context())))
+	if after, err := f.Bytes(); err != nil || after > before*3/4 || len(readAll(t, f)) != 2500 {
+		t.Errorf("%d bytes before, and %d after; %v", before, after, err)
+	}
+}
+
+func TestLargeEventsCountAsPackedAgainstALimit(t *testing.T) {
+	f, c := openOnDisk(t, "a"), cmd("s", api.ExpectAny, "a")
+	c.Events[0].JSON, c.Events[0].Data = false, bytes.Repeat([]byte("tea "), 100_000)
+	mustApply(t, f, c)
+	unflushed, _ := f.Bytes()
+	if n, err := f.BytesAgainst(300_000); err != nil || n >= 300_000 || unflushed < 400_000 {
+		t.Errorf("%d bytes, and %d before the flush; %v", n, unflushed, err)
+	}
+}
+
+func TestADamagedEndOfBodiesOverwritesNothing(t *testing.T) {
+	f := openOnDisk(t, "a")
+	fillWith(t, f, 20, 20, orders(3000))
+	succeed(t, f.db.Update(func(tx *bolt.Tx) error {
+		end := bytes.Clone(tx.Bucket(bucketMeta).Get(bucketBodies))
+		end[6] = 0
+		if err := tx.Bucket(bucketMeta).Put(bucketBodies, end); err != nil {
+			return err
+		}
+		if _, err := (&packer{tx: tx}).pack(21, make([]byte, packFrom)); !errors.Is(err, ErrDamaged) {
+			t.Errorf("packing: %v", err)
+		}
+		return nil
+	}))
+	succeed(t, f.Close())
+	if _, err := Open(f.cfg); !errors.Is(err, ErrDamaged) {
+		t.Errorf("opening: %v", err)
+	}
+}
+
+// Each flipped bit is found. Once the events are healed, nothing of their damaged bodies stays.
 func TestDamageOfPackedEvents(t *testing.T) {
 	random := rand.New(rand.NewPCG(3, 4))
 	build := func() *FSM {
@@ -174,18 +220,16 @@ func TestDamageOfPackedEvents(t *testing.T) {
 		}
 		for _, position := range positions {
 			item, _ := sound.Item(position)
-			if err := f.Heal(position, item); errors.Is(err, errOtherEvent) != (i%3 == 0) {
+			if err := f.Heal(position, item); err != nil {
 				t.Fatalf("%s %x: healing %d: %v", bucket, key, position, err)
 			}
 		}
-		if i%3 != 0 {
-			healed++
-			if err := f.Verify(t.Context()); err != nil || hashOf(t, f) != hashOf(t, sound) {
-				t.Fatalf("%s %x: after healing %v: %v", bucket, key, positions, err)
-			}
+		healed++
+		if err := f.Verify(t.Context()); err != nil || hashOf(t, f) != hashOf(t, sound) {
+			t.Fatalf("%s %x: after healing %v: %v", bucket, key, positions, err)
 		}
 	}
-	if healed < 90 {
+	if healed < 140 {
 		t.Errorf("only %d were healed", healed)
 	}
 

@@ -189,7 +189,6 @@ func (m *memtable) write(tx *bolt.Tx, manifest *runs.Manifest, mayPack func() bo
 func (m *memtable) writeEvents(tx *bolt.Tx, mayPack func() bool) (err error) {
 	events, p := tx.Bucket(bucketEvents), packer{tx: tx}
 	events.FillPercent = 1 // keys are only appended in ascending order, so fill the pages
-	isLarge := func(rec []byte) bool { return len(rec) >= packFrom }
 	packs := slices.ContainsFunc(m.events, isLarge) && (mayPack == nil || mayPack())
 	var key [8]byte
 	for i, rec := range m.events {

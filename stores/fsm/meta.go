@@ -146,6 +146,8 @@ func check(tx *bolt.Tx, store, incarnation uint64) error {
 			"move the file away, and the replica is recopied", ErrFormat, got, diskFormat, packedFormat)
 	} else if (got == packedFormat) != (tx.Bucket(bucketBodies) != nil) {
 		return fmt.Errorf("%w: format %d does not agree with the bucket %s", ErrDamaged, got, bucketBodies)
+	} else if _, err := endOfBodies(tx); err != nil {
+		return err
 	}
 	for _, name := range buckets {
 		if tx.Bucket(name) == nil {

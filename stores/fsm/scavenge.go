@@ -298,10 +298,8 @@ func (f *FSM) writeStubs(cuts []cut, swept map[string]uint64) error {
 	var key [8]byte
 	for _, c := range cuts {
 		binary.BigEndian.PutUint64(key[:], c.position)
-		if ref, ok := referenceOf(c.position, events.Get(key[:])); ok {
-			if err := ref.release(tx); err != nil {
-				return err
-			}
+		if err := releaseBody(tx, c.position); err != nil {
+			return err
 		}
 		if err := events.Delete(key[:]); err != nil { // only pages from which something was deleted are merged
 			return err

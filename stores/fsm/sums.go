@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	bolt "go.etcd.io/bbolt"
 )
@@ -106,14 +107,13 @@ func (f *FSM) Heal(position uint64, item []byte) error {
 		if _, err := checkRecord(position, value); err == nil {
 			return errSound
 		}
-		// A damaged reference would leave its body behind, where no erasure finds it.
-		stored, _ := d.stored(position)
-		if _, isPacked := referenceOf(position, stored); !isPacked && len(stored) != len(item) &&
-			d.packed.cursor != nil ||
-			len(value) < 4 || !bytes.Equal(value[:4], item[:4]) && !bytes.Equal(value[4:], item[4:]) {
-			return fmt.Errorf("event %d: %w", position, errOtherEvent)
+		if len(value) >= 4 {
+			_, fitsReference := referenceOf(position, slices.Concat(item[:4], value[4:]))
+			if fitsReference || bytes.Equal(value[:4], item[:4]) || bytes.Equal(value[4:], item[4:]) {
+				return nil
+			}
 		}
-		return nil
+		return fmt.Errorf("event %d: %w", position, errOtherEvent)
 	})
 	switch {
 	case errors.Is(err, errSound):

@@ -1,6 +1,8 @@
 package fsm
 
 import (
+	"slices"
+
 	bolt "go.etcd.io/bbolt"
 
 	"github.com/quorate/quorate/api"
@@ -22,6 +24,28 @@ func (f *FSM) Bytes() (n int64, err error) {
 	}
 	defer tx.Rollback()
 	return f.used(tx), nil
+}
+
+// BytesAgainst is Bytes for comparing with a limit. Large events shrink when they are flushed, so if those reach the
+// limit, it flushes them first.
+func (f *FSM) BytesAgainst(limit int64) (int64, error) {
+	n, err := f.Bytes()
+	if err != nil || n < limit || n-int64(f.unsynced()) >= limit {
+		return n, err
+	}
+	f.applying.Lock()
+	f.mu.RLock()
+	shrinks := slices.ContainsFunc([]*memtable{f.active, f.frozen},
+		func(m *memtable) bool { return m != nil && slices.ContainsFunc(m.events, isLarge) })
+	f.mu.RUnlock()
+	f.applying.Unlock()
+	if !shrinks {
+		return n, nil
+	}
+	if err := f.Flush(); err != nil {
+		return 0, err
+	}
+	return f.Bytes()
 }
 
 func (f *FSM) used(tx *bolt.Tx) int64 {

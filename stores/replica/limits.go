@@ -118,7 +118,7 @@ func (s *writer) tooLarge(a *Append, l *api.Limits) *api.Error {
 }
 
 func (s *writer) tooFull(l *api.Limits) *api.Error {
-	n, err := s.Machine.Bytes()
+	n, err := s.Machine.BytesAgainst(l.MaxBytes)
 	switch {
 	case err != nil:
 		return s.APIError(err)

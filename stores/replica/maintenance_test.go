@@ -2,12 +2,13 @@ package replica
 
 import (
 	"fmt"
-	"strings"
+	"math/rand/v2"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/test/testevents"
 )
 
 // TestTend: events that are too old are hidden from readers at once, are then deleted by the leader's expiry,
@@ -29,7 +30,7 @@ func TestTend(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	big := api.NewEvent{Type: "Big", DataBase64: []byte(strings.Repeat("x", 4000))}
+	big := api.NewEvent{Type: "Big", Data: testevents.RandomText(rand.New(rand.NewPCG(1, 1)), 4000)}
 	add := func(n int) {
 		t.Helper()
 		a := &Append{Stream: "a", Expected: api.ExpectAny}

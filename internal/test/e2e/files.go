@@ -81,9 +81,15 @@ func unpack(path string) (records []byte, _ error) {
 			if blocks == nil {
 				return nil
 			}
-			bodies := make([]byte, min(blocks.Sequence(), 1<<30))
+			bodies := make([]byte, min(binary.BigEndian.Uint64(tx.Bucket([]byte("meta")).Get([]byte("bodies"))), 1<<30))
 			blocks.ForEach(func(key, block []byte) error {
-				copy(bodies[binary.BigEndian.Uint64(key)*blockSize+uint64(binary.BigEndian.Uint16(block)):], block[2:])
+				to := bodies[binary.BigEndian.Uint64(key)*blockSize:]
+				for block[0]&0x80 != 0 {
+					end := 4 + binary.BigEndian.Uint16(block[2:])
+					copy(to[binary.BigEndian.Uint16(block)&0x7fff:], block[4:end])
+					block = block[end:]
+				}
+				copy(to[binary.BigEndian.Uint16(block):], block[2:])
 				return nil
 			})
 			return tx.Bucket([]byte("events")).ForEach(func(_, value []byte) (err error) {
