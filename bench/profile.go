@@ -208,6 +208,7 @@ func profileTable(profiles []profiled) string {
 	line("appends/s meanwhile", func(p profiled) float64 { return p.Rate })
 	line("per append and node: allocations", func(p profiled) float64 { return p.Counts.Allocations })
 	line("per append and node: allocated bytes", func(p profiled) float64 { return p.Counts.Bytes })
-	line("per 100 appends and node: reads and writes", func(p profiled) float64 { return 100 * p.Counts.ReadsAndWrites })
+	line("per 100 appends and node: reads and writes",
+		func(p profiled) float64 { return 100 * p.Counts.ReadsAndWrites })
 	return b.String()
 }

@@ -88,13 +88,8 @@ func mayLead(to *route.Route) bool {
 	return !open || s.Leadership().Role == raftnode.Serving || !route.Known(s.Leadership())
 }
 
-// awaitSchemas holds an append back at a node that has been away, until it has tried to catch up. It refuses the append
-// if the node then lacks a schema that another has. Waiting in the caller keeps the order of a store's writes.
-func (n *node) awaitSchemas() *api.Error {
-	if be := n.backend.Load(); n.absence.await(n.ctx) && n.absence.mayHaveMissed() &&
-		be.Config.Schemas.Position() < be.Directory.SchemasElsewhere() {
-		return api.ErrNotReady.With("node %s has been away, and a change of a schema has not reached it yet; "+
-			"nothing was written; retry shortly", n.name)
-	}
-	return nil
+// LacksSchemas reports whether this node has been away, and another has a change of a schema that it has not.
+func (b *Bus) LacksSchemas() bool {
+	be := b.node.backend.Load()
+	return be != nil && b.node.absence.mayHaveMissed() && be.Config.Schemas.Position() < be.Directory.SchemasElsewhere()
 }

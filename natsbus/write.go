@@ -134,10 +134,7 @@ func (ws *writes) write(r *request, to *route.Route) {
 		return
 	}
 	if r.verb.has(appends) && ws.absence.mayHaveMissed() && mayLead(to) {
-		if err := ws.awaitSchemas(); err != nil {
-			r.fail(err)
-			return
-		}
+		ws.absence.await(ws.ctx) // for a new schema; waiting in the caller keeps the order of a store's writes
 	}
 	w.Msg, w.Forwarded, w.Reply = r.msg, r.forwarded, func(o route.Outcome) {
 		if o.Remote == nil && r.subject.Store != api.ConfigStore && ws.absence.isUnsettled() {

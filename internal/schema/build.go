@@ -23,14 +23,16 @@ type builder struct {
 	patterns patterns
 	built    map[*jsonschema.Schema]*subschema
 	all      []*subschema
-	lint     lint
-	err      error // the first
+	// discriminators has a union for each of their names, until a constant of that name is found.
+	discriminators map[string]*subschema
+	lint           lint
+	err            error // the first
 }
 
 func newBuilder(doc value, anchors map[string]int) *builder {
 	return &builder{
 		doc: doc, anchors: anchors, patterns: patterns{known: map[string]*pattern{}},
-		built: map[*jsonschema.Schema]*subschema{},
+		built: map[*jsonschema.Schema]*subschema{}, discriminators: map[string]*subschema{},
 	}
 }
 
@@ -69,6 +71,15 @@ func (b *builder) file(compiled *jsonschema.Schema) (*File, error) {
 			}
 		}
 	}
+	for _, s := range b.all {
+		for _, tag := range s.tags() {
+			delete(b.discriminators, tag.name)
+		}
+	}
+	for _, tag := range sortedKeys(b.discriminators) {
+		b.lint.add(b.discriminators[tag], "has a discriminator whose values are not checked; "+
+			"give %.40q a const in each alternative", tag)
+	}
 	top := envelope{builder: b, file: f, copies: map[*subschema]*subschema{}}
 	if f.root = top.copyOf(root); b.err == nil && len(f.types) == 0 && !f.describesOthers {
 		return nil, errors.New("it names no event type; " + topHint)
@@ -102,7 +113,7 @@ func (b *builder) fill(s *subschema) {
 		s.asserts = b.lint.keywords(s, raw)
 	}
 	s.Description, _ = raw["description"].(string)
-	if v, has := raw["default"]; has {
+	if v, has := raw["default"]; has && v != nil { // readers treat a missing field like null anyway
 		s.assumed = new(memberOf(v))
 	}
 	if s.DraftVersion < 2019 && s.Ref != nil { // these drafts ignore its neighbours, and the library only most of them
@@ -119,6 +130,9 @@ func (b *builder) fill(s *subschema) {
 	discriminator, _ := raw["discriminator"].(object)
 	if tag, is := discriminator["propertyName"].(string); is && s.OneOf != nil && !slices.Contains(s.Required, tag) {
 		s.Required = append(s.Required, tag)
+	}
+	if tag, is := discriminator["propertyName"].(string); is && (s.OneOf != nil || s.AnyOf != nil) {
+		b.discriminators[tag] = s
 	}
 	for keyword, v := range raw {
 		n, is := v.(json.Number)

@@ -42,7 +42,11 @@ func (t *Table) Change(next *Table, name string, force bool) (breaks []string, _
 			(api.IsPattern(store) || next.Of(store) == nil):
 			breaks = append(breaks, store+" would no longer be checked")
 		case !api.IsPattern(store):
-			if from, to := t.Of(store), next.Of(store); from != nil && to != nil {
+			from, to := t.Of(store), next.Of(store)
+			if from != nil && from.promised == nil && to != nil && !to.Warn { // a trial that has only warned
+				from = t.byPattern(store)
+			}
+			if from != nil && to != nil {
 				compare(from, to, fmt.Sprintf("in %s, which moves from schema %s to %s, ", store, from.Name, to.Name))
 			}
 		}

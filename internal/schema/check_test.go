@@ -105,6 +105,19 @@ func TestViolations(t *testing.T) {
 	}
 }
 
+func TestTheErrorIsTheCause(t *testing.T) {
+	for _, c := range [][3]string{
+		{`{"anyOf":[{"properties":{"k":{"const":"bank"}}},{"properties":{"k":{"const":"card"},"brand":{"enum":["a","b"]}}}]}`,
+			`{"k":"card","brand":"c"}`, `enum: /brand must be one of "a", "b"`},
+		{`{"unevaluatedProperties":false,"allOf":[{"properties":{"a":{},"b":{"items":{"type":"null"}}}}]}`,
+			`{"a":1,"b":[1]}`, "type: /b/0 must be null"},
+	} {
+		if got := verdict(mustCompile(t, fileOf(c[0])), "E", c[1]); got != c[2] {
+			t.Errorf("%s: %q, want %q", c[1], got, c[2])
+		}
+	}
+}
+
 func TestBoundsAreExact(t *testing.T) {
 	f := mustCompile(t, fileOf(`{"exclusiveMinimum":0.09999999999999999999,"maximum":9007199254740992}`))
 	for range 2 { // one number must not leave the bounds off for the next

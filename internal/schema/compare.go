@@ -122,20 +122,18 @@ func (c *comparison) value(p pair, at spot) {
 	c.done[key], c.order = true, append(c.order, key)
 	if was, is := widen(c.kinds.of(p.old)), widen(c.kinds.of(p.next)); was != is && at.depth > 0 && was != 0 {
 		c.changes(at, was, is)
-	} else if was != 0 || p.exact || len(p.old.asserts) > 1 { // what is retired still describes stored events
+	} else if p.exact || !p.old.isVoid() {
 		at.retired = was == 0
 		c.part(p, at)
 	}
 }
 
-// assumptions compares the defaults. One of null may go, since readers treat a missing field like it.
+// assumptions compares the defaults.
 func (c *comparison) assumptions(p pair, at spot) {
 	was, is := c.defaultsOf(p.old), c.defaultsOf(p.next)
-	if was.list == nil || is.list == nil && was.kinds() == kindNull {
-		return
-	}
-	if c.meter.charge(workPerField * len(was.list)); !maps.Equal(was.keys, is.keys) {
-		c.add(at, "loses its default %s, which readers assume for stored events", was)
+	if c.meter.charge(workPerField * len(was.list)); !maps.Equal(was.keys, is.keys) && !p.old.isVoid() {
+		c.add(at, "changes its default, which readers assume for stored events, from %s to %s",
+			cmp.Or(was.String(), "none"), cmp.Or(is.String(), "none"))
 	}
 }
 
@@ -229,11 +227,10 @@ func (c *comparison) values(p pair, at spot) {
 
 func (c *comparison) text(p pair, at spot) {
 	was, is := p.old, p.next
-	if checked := formatNamed(was.format); checked != formatNamed(is.format) ||
-		checked == nil && was.format != "" && was.format != is.format {
+	if was.format != is.format {
 		c.add(at, "changes its format from %.40s to %.40s", cmp.Or(was.format, "none"), cmp.Or(is.format, "none"))
 	}
-	if was.content != "" && was.content != is.content {
+	if was.content != is.content {
 		c.add(at, "has another contentEncoding or contentMediaType")
 	}
 	if (was.pattern == nil) != (is.pattern == nil) || was.pattern != nil && was.pattern.source != is.pattern.source {

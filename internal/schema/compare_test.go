@@ -9,11 +9,13 @@ import (
 
 func TestCompare(t *testing.T) {
 	const (
-		a, ab   = `{"properties":{"a":{"type":"integer"}}}`, `{"properties":{"a":{"type":"integer"},"b":{"type":"string"}}}`
-		circle  = `{"type":"object","required":["kind"],"properties":{"kind":{"const":"circle"},"r":{"type":"number"}}}`
-		square  = `{"type":"object","required":["kind"],"properties":{"kind":{"const":"square"}}}`
-		squareR = `{"type":"object","required":["kind"],"properties":{"kind":{"const":"square"},"r":{"type":"string"}}}`
-		byKind  = `{"discriminator":{"propertyName":"kind"},"oneOf":[`
+		a, ab      = `{"properties":{"a":{"type":"integer"}}}`, `{"properties":{"a":{"type":"integer"},"b":{"type":"string"}}}`
+		circle     = `{"type":"object","required":["kind"],"properties":{"kind":{"const":"circle"},"r":{"type":"number"}}}`
+		square     = `{"type":"object","required":["kind"],"properties":{"kind":{"const":"square"}}}`
+		squareR    = `{"type":"object","required":["kind"],"properties":{"kind":{"const":"square"},"r":{"type":"string"}}}`
+		newDefault = "E: the data changes its default, which readers assume for stored events, from "
+		blurred    = "E: the data has alternatives of anyOf that readers can no longer tell apart"
+		byKind     = `{"discriminator":{"propertyName":"kind"},"oneOf":[`
 	)
 	untold := func(tag string) string { return `{"type":"object","properties":{"kind":{"const":"` + tag + `"}}}` }
 	retired := func(s string) string { return `{"not":{},` + s[1:] }
@@ -59,8 +61,8 @@ func TestCompare(t *testing.T) {
 		{`{"format":"uuid4"}`, `{"format":"uuid7"}`, "E: the data changes its format from uuid4 to uuid7"},
 		{`{"anyOf":[{"type":"string","default":"a"},{"type":"null"}]}`,
 			`{"anyOf":[{"type":"string","default":"b"},{"type":"null"}]}`,
-			`E: the data loses its default "a", which readers assume for stored events`},
-		{`{"default":null}`, `{"default":1}`, "E: the data loses its default null, which readers assume for stored events"},
+			newDefault + `"a" to "b"`},
+		{`{"default":null}`, `{"default":1}`, newDefault + "none to 1"},
 		{`{"default":null}`, `{}`, ""},
 		{`{"additionalProperties":{"type":"integer"}}`, `{"additionalProperties":{"type":"integer"},"properties":{"a":{}}}`,
 			"E: /a changes from an integer to anything"},
@@ -72,9 +74,12 @@ func TestCompare(t *testing.T) {
 		{circle, byKind + circle + `,` + untold("b") + `]}`, ""},
 		{`{"type":"object","oneOf":[` + circle + `,{` + square[17:] + `]}`,
 			`{"type":"object","oneOf":[{` + circle[17:] + `,{` + squareR[17:] + `]}`, ""},
-		{`{"type":"string"}`, `{"type":"string","format":"uri","default":"a"}`, ""},
+		{`{"type":"string"}`, `{"type":"string","format":"uri"}`, "E: the data changes its format from none to uri"},
+		{`{"type":"string"}`, `{"type":"string","contentEncoding":"base64"}`, "E: the data has another contentEncoding or contentMediaType"},
+		{`{"anyOf":[{"type":"string","format":"date"},{"const":""}]}`, `{"anyOf":[{"type":"string","format":"date"},{"type":"string"}]}`, blurred},
+		{`{"anyOf":[` + circle + `,` + square + `]}`, `{"anyOf":[` + circle + `,` + strings.Replace(square, `"const":"square"`, `"type":"string"`, 1) + `]}`, blurred},
 		{`{"format":"uri"}`, `{"format":"email"}`, "E: the data changes its format from uri to email"},
-		{`{"default":"EUR"}`, `{"default":"USD"}`, `E: the data loses its default "EUR", which readers assume for stored events`},
+		{`{"default":"EUR"}`, `{"default":"USD"}`, newDefault + `"EUR" to "USD"`},
 		{`{"contentEncoding":"base64"}`, `{}`, "E: the data has another contentEncoding or contentMediaType"},
 		{`{}`, a, "E: the data could be any bytes, and gets rules"},
 		{`{"unevaluatedProperties":{"type":"string"}}`,
@@ -138,7 +143,7 @@ func TestChange(t *testing.T) {
 	table := NewTable().With(record("shop", "tenant-* orders", "object")).With(record("trial", "tenant-7", "array")).
 		With(record("draft", "drafts", "object?")).
 		With(record("paused", "pauses", "object")).With(record("paused", "pauses", "object?")).
-		With(record("paused", "pauses", "null?"))
+		With(record("paused", "pauses", "null?")).With(record("canary", "tenant-9", "null?"))
 	if a, b, c := table.Of("tenant-7"), table.Of("tenant-70"), table.Of("config"); a.Name != "trial" ||
 		b.Name != "shop" || c != nil {
 		t.Errorf("%v, %v, %v", a, b, c)
@@ -157,6 +162,8 @@ func TestChange(t *testing.T) {
 		{"trial", "", "", "in tenant-7, which moves from schema trial to shop"},
 		{"draft", "drafts", "null?", ""},
 		{"draft", "other-drafts", "null", ""},
+		{"canary", "tenant-9", "object", ""},
+		{"canary", "tenant-9", "null", "in tenant-9, which moves from schema shop to canary"},
 		{"paused", "pauses", "array?", ""},
 		{"paused", "pauses", "object", ""},
 		{"paused", "pauses", "null", "E: the data changes from an object to null"},

@@ -52,12 +52,9 @@ func (c *comparison) alternatives(p pair, at spot, keyword string) {
 		return
 	}
 	// What has never been allowed may go. What is retired must stay.
-	was = slices.DeleteFunc(was, func(e edge) bool {
-		return c.kinds.of(e.to) == 0 &&
-			len(e.to.resolved().asserts) <= 1
-	})
+	was = slices.DeleteFunc(was, func(e edge) bool { return e.to.isVoid() })
 	isRetired := func(e edge) bool { return c.kinds.of(e.to) == 0 }
-	taken := make([]bool, len(is))
+	taken, successors := make([]bool, len(is)), make([]int, len(was))
 	for i, old := range was {
 		at := at
 		at.retired = at.retired || isRetired(old)
@@ -70,14 +67,24 @@ func (c *comparison) alternatives(p pair, at spot, keyword string) {
 				}
 			}
 		}
-		if likely < 0 {
+		if successors[i] = likely; likely < 0 {
 			c.add(at, "loses an alternative of %s", keyword)
 		} else if taken[likely] = true; !found {
 			c.part(pair{old: old.to, next: is[likely].to}, at) // it gives the reasons
 		}
 	}
+	isEnum := func(e edge) bool { return e.to.resolved().values != nil }
+	for i, j := range successors { // an alternative that grows must not reach into another
+		for k, other := range successors {
+			if j >= 0 && other >= 0 && j != other && !isTold(is[other], is[j]) &&
+				!(isEnum(is[other]) && isEnum(is[j])) &&
+				(isTold(was[k], was[i]) || isEnum(was[i]) && !isEnum(is[j])) {
+				c.add(at, "has alternatives of %s that readers can no longer tell apart", keyword)
+				return
+			}
+		}
+	}
 	for j, next := range is {
-		isEnum := func(e edge) bool { return e.to.resolved().values != nil }
 		if !taken[j] && slices.ContainsFunc(was, func(old edge) bool {
 			return !(isEnum(old) && isEnum(next)) && !isTold(old, next)
 		}) {

@@ -35,7 +35,8 @@ var appliesTo = map[string]kinds{
 	"multipleOf": kindNumber, "minLength": kindString, "maxLength": kindString, "pattern": kindString,
 	"format": kindString,
 	"items":  kindArray, "minItems": kindArray, "maxItems": kindArray, "uniqueItems": kindArray,
-	"properties": kindObject, "required": kindObject,
+	"properties": kindObject, "required": kindObject, "additionalProperties": kindObject,
+	"minProperties": kindObject, "maxProperties": kindObject,
 }
 
 var knownKeywords = append(sortedKeys(assertions), annotations...)

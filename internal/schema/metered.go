@@ -195,7 +195,10 @@ type broken string
 func (b broken) Error() string { return string(b) }
 
 // wrongTag is the property by which a guard has ruled an alternative out.
-type wrongTag struct{ *edge }
+type wrongTag struct {
+	*edge
+	right int // how many of its other tags fit
+}
 
 func (wrongTag) Error() string { return "enum" }
 
@@ -231,11 +234,17 @@ func (g *guard) check(v value) error {
 		return broken("enum")
 	}
 	if fields, is := v.(object); is {
+		var wrong wrongTag
 		for i := range g.tags {
 			g.meter.charge(workPerField * (1 + len(g.tags[i].name)/longName))
-			if tag, has := fields[g.tags[i].name]; has && !g.isIn(g.tags[i].to.values, tag) {
-				return wrongTag{&g.tags[i]}
+			if tag, has := fields[g.tags[i].name]; has && g.isIn(g.tags[i].to.values, tag) {
+				wrong.right++
+			} else if has && wrong.edge == nil {
+				wrong.edge = &g.tags[i]
 			}
+		}
+		if wrong.edge != nil {
+			return wrong
 		}
 	}
 	g.meter.charge(work + g.inPlace*g.visit + len(g.asserts)*g.visit/8)

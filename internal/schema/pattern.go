@@ -172,7 +172,7 @@ func (t *translator) class(out *strings.Builder) error {
 		switch c := t.rest[0]; {
 		case c == '\\':
 			out.WriteString(t.escape(true))
-		case strings.HasPrefix(t.rest, "&&["):
+		case strings.HasPrefix(t.rest, "&&[") || strings.HasPrefix(t.rest, `&&\`):
 			return errors.New("an intersection of classes is not supported; use a lookahead")
 		case c == '[' && posixClass.MatchString(t.rest):
 			out.WriteString(t.take(len(posixClass.FindString(t.rest))))

@@ -78,6 +78,9 @@ func (s *subschema) isAnything() bool { return len(s.resolved().asserts) == 0 }
 
 func (s *subschema) isNothing() bool { return s.resolved().kinds == 0 }
 
+// isVoid reports whether s admits nothing, and describes nothing. One that is retired still describes stored events.
+func (s *subschema) isVoid() bool { return s.isNothing() && len(s.resolved().asserts) <= 1 }
+
 // tags returns the properties that have one of a few values, by which alternatives are told apart.
 func (s *subschema) tags() (tags []edge) {
 	for _, e := range s.under("properties") {

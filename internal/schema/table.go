@@ -74,8 +74,13 @@ func (t *Table) Of(store string) *Version {
 	if v := t.exact[store]; v != nil {
 		return v
 	}
+	return t.byPattern(store)
+}
+
+func (t *Table) byPattern(store string) *Version {
+	matches := func(pattern string) bool { return api.MatchStore(pattern, store) && api.IsPattern(pattern) }
 	for _, v := range t.named {
-		if slices.ContainsFunc(v.Stores, func(pattern string) bool { return api.MatchStore(pattern, store) }) {
+		if slices.ContainsFunc(v.Stores, matches) {
 			return v
 		}
 	}
@@ -137,6 +142,9 @@ func (t *Table) Admit(request *Checker, v *Version, events []api.NewEvent) *api.
 
 // Registry holds a node's present Table. The zero value is empty.
 type Registry struct {
+	// Lags, unless it is nil, reports whether the node is known to have missed a change.
+	Lags func() bool
+
 	table    atomic.Pointer[Table]
 	position atomic.Uint64
 }

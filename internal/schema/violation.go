@@ -40,8 +40,13 @@ func (m *metered) choose(e *jsonschema.ValidationError) fault {
 	case *kind.AnyOf, *kind.OneOf:
 		return m.chooseAlternative(own)
 	case *kind.Group, *kind.Schema, *kind.AllOf:
-		first := m.choose(e.Causes[0])
-		for _, cause := range e.Causes[1:] {
+		causes := e.Causes
+		// The fields of a part that fails are all unevaluated, which is only a consequence.
+		if m.tracks && slices.ContainsFunc(causes, func(c *jsonschema.ValidationError) bool { return !isFalse(c) }) {
+			causes = slices.DeleteFunc(slices.Clone(causes), isFalse)
+		}
+		first := m.choose(causes[0])
+		for _, cause := range causes[1:] {
 			if next := m.choose(cause); slices.CompareFunc(next.InstanceLocation, first.InstanceLocation,
 				compareTokens) < 0 {
 				first = next
@@ -50,6 +55,11 @@ func (m *metered) choose(e *jsonschema.ValidationError) fault {
 		return first
 	}
 	return own
+}
+
+func isFalse(e *jsonschema.ValidationError) bool {
+	_, is := e.ErrorKind.(*kind.FalseSchema)
+	return is
 }
 
 // compareTokens puts indexes in numeric order.
@@ -71,6 +81,11 @@ func (m *metered) chooseAlternative(own fault) fault {
 			meant = append(meant, f)
 		}
 	}
+	if untagged != nil { // an alternative that has the right tag may still have another enum that is wrong
+		right := func(f fault) int { return f.guards().(wrongTag).right }
+		most := right(slices.MaxFunc(untagged, func(a, b fault) int { return right(a) - right(b) }))
+		untagged = slices.DeleteFunc(untagged, func(f fault) bool { return right(f) < most })
+	}
 	for _, all := range [][]fault{meant, untagged, mistyped} {
 		if len(all) > 0 && len(meant) <= 1 {
 			all[0].others = append(all[0].others, all[1:]...)
@@ -82,13 +97,12 @@ func (m *metered) chooseAlternative(own fault) fault {
 
 // violation words the error. The first token of its location is the event's type.
 func (f fault) violation(file *File, data value) *Violation {
-	_, isFalse := f.ErrorKind.(*kind.FalseSchema)
 	if f.guards() != nil && f.source.kinds == 0 && f.others == nil {
-		f.ValidationError, isFalse = &jsonschema.ValidationError{
+		f.ValidationError = &jsonschema.ValidationError{
 			InstanceLocation: f.InstanceLocation, ErrorKind: &kind.FalseSchema{},
-		}, true
+		}
 	}
-	if n := len(f.InstanceLocation); n == 0 || n == 1 && isFalse {
+	if n := len(f.InstanceLocation); n == 0 || n == 1 && isFalse(f.ValidationError) {
 		return &Violation{Rule: ruleUnknown, Message: "the schema does not allow this event type"}
 	}
 	var path []step

@@ -19,6 +19,10 @@ type schemaCheck struct {
 
 // misfit refuses an append that does not fit the store's schema. work counts for the whole request.
 func (s *writer) misfit(a *Append, work *schema.Checker) *api.Error {
+	if lags := s.host.Schemas.Lags; lags != nil && lags() && s.Name() != api.ConfigStore {
+		return api.ErrNotReady.With("the leader of store %s has been away, and a change of a schema has not reached "+
+			"it yet; nothing was written; retry shortly", s.Name())
+	}
 	table := s.host.Schemas.Table()
 	if table == nil {
 		return nil
@@ -37,10 +41,17 @@ func (s *writer) misfit(a *Append, work *schema.Checker) *api.Error {
 	if version == nil {
 		return nil
 	}
+	// A check may be costly, so the store's rate bounds those of refused appends too.
+	if bucket := s.limiter.set.Load().bucket; bucket != nil && bucket.TokensAt(s.host.Now()) < 1 {
+		if refused := s.tooOften(); refused != nil {
+			return refused
+		}
+	}
 	refused := table.Admit(work, version, a.Events)
 	if refused == nil {
 		return nil
 	}
+	s.tooOften()
 	if _, decided := s.batcher.progress(); decided < earlier {
 		refused = api.ErrRateLimited.With("the schema of store %s has just changed, and earlier appends are "+
 			"under way; nothing was written; ask again to learn whether this one fits", s.Name())

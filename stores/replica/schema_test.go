@@ -3,6 +3,7 @@ package replica
 import (
 	"errors"
 	"testing"
+	"time"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/schema"
@@ -47,5 +48,27 @@ func TestARetryAcrossAChangeOfSchema(t *testing.T) {
 	}
 	if _, err := s.Append(text("new")); !errors.Is(err, api.ErrSchemaViolation) {
 		t.Errorf("a new append: %v", err)
+	}
+}
+
+func TestWhatComesBeforeACheck(t *testing.T) {
+	s, lags := openLone(t, options{}), true
+	s.host.Schemas.Lags = func() bool { return lags }
+	misfit := &Append{Stream: "a", Expected: api.ExpectAny, Events: []api.NewEvent{{Type: "T", Data: []byte(`"x"`)}}}
+	if _, err := s.Append(misfit); !errors.Is(err, api.ErrNotReady) {
+		t.Errorf("at a leader that lacks a schema: %v", err)
+	}
+
+	lags = false
+	s.host.Schemas.Publish(schema.NewTable().With(api.SchemaRecord{
+		Name: "s", Stores: []string{"*"}, Schema: []byte(`{"properties":{"T":{"type":"integer"}}}`),
+	}), 1)
+	now := s.host.Now()
+	s.host.Now = func() time.Time { return now }
+	s.SetLimits(api.Limits{MaxAppendsPerSecond: 1})
+	for _, want := range []error{api.ErrSchemaViolation, api.ErrRateLimited} {
+		if _, err := s.Append(misfit); !errors.Is(err, want) {
+			t.Errorf("with a limited rate: %v, want %v", err, want)
+		}
 	}
 }

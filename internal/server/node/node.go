@@ -223,6 +223,7 @@ func (n *Node) listen() (err error) {
 func (n *Node) openStores(ctx context.Context) error {
 	cfg := &n.cfg
 	clock := &agreedClock{now: cfg.Now, others: n.directory.Clocks}
+	n.schemas.Lags = n.bus.LacksSchemas
 	n.stores = stores.NewManager(stores.Config{
 		Node: n.raft, Dir: cfg.Data,
 		OnLeadership: func(s *stores.Store, l raftnode.Leadership) { n.bus.OnLeadership(s, l); n.leads(s, l) },
