@@ -80,7 +80,7 @@ func (g *Group) Consumer() <-chan raft.RPC { return g.consumer }
 // LocalAddr returns this server's address: its id.
 func (g *Group) LocalAddr() raft.ServerAddress { return raft.ServerAddress(g.transport.cfg.LocalID) }
 
-// EncodePeer returns the server's address as bytes, which nobody may change. Raft asks for its own in every message.
+// EncodePeer returns the server's address as bytes, which must not be changed. Raft asks for its own in every message.
 func (g *Group) EncodePeer(_ raft.ServerID, addr raft.ServerAddress) []byte {
 	if addr == g.LocalAddr() {
 		return g.localAddr
