@@ -178,7 +178,8 @@ func (im *ingest) howToResume(err error) string {
 		return "before you import again, remove " + remove + " from the input"
 	}
 	if im.unnamed == 0 && errors.Is(err, api.ErrSchemaViolation) {
-		return "correct the event, or put the schema with --warn, and import again to resume"
+		return "correct the event, or give this store a schema of its own with --warn until the import is done, " +
+			"and import again to resume"
 	} else if im.unnamed == 0 {
 		return "import again to resume"
 	}

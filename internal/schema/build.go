@@ -23,16 +23,15 @@ type builder struct {
 	patterns patterns
 	built    map[*jsonschema.Schema]*subschema
 	all      []*subschema
-	// discriminators has a union for each of their names, until a constant of that name is found.
-	discriminators map[string]*subschema
-	lint           lint
-	err            error // the first
+	unions   []union
+	lint     lint
+	err      error // the first
 }
 
 func newBuilder(doc value, anchors map[string]int) *builder {
 	return &builder{
 		doc: doc, anchors: anchors, patterns: patterns{known: map[string]*pattern{}},
-		built: map[*jsonschema.Schema]*subschema{}, discriminators: map[string]*subschema{},
+		built: map[*jsonschema.Schema]*subschema{},
 	}
 }
 
@@ -71,15 +70,7 @@ func (b *builder) file(compiled *jsonschema.Schema) (*File, error) {
 			}
 		}
 	}
-	for _, s := range b.all {
-		for _, tag := range s.tags() {
-			delete(b.discriminators, tag.name)
-		}
-	}
-	for _, tag := range sortedKeys(b.discriminators) {
-		b.lint.add(b.discriminators[tag], "has a discriminator whose values are not checked; "+
-			"give %.40q a const in each alternative", tag)
-	}
+	b.lint.unions(b.unions)
 	top := envelope{builder: b, file: f, copies: map[*subschema]*subschema{}}
 	if f.root = top.copyOf(root); b.err == nil && len(f.types) == 0 && !f.describesOthers {
 		return nil, errors.New("it names no event type; " + topHint)
@@ -113,7 +104,7 @@ func (b *builder) fill(s *subschema) {
 		s.asserts = b.lint.keywords(s, raw)
 	}
 	s.Description, _ = raw["description"].(string)
-	if v, has := raw["default"]; has && v != nil { // readers treat a missing field like null anyway
+	if v, has := raw["default"]; has {
 		s.assumed = new(memberOf(v))
 	}
 	if s.DraftVersion < 2019 && s.Ref != nil { // these drafts ignore its neighbours, and the library only most of them
@@ -131,8 +122,10 @@ func (b *builder) fill(s *subschema) {
 	if tag, is := discriminator["propertyName"].(string); is && s.OneOf != nil && !slices.Contains(s.Required, tag) {
 		s.Required = append(s.Required, tag)
 	}
-	if tag, is := discriminator["propertyName"].(string); is && (s.OneOf != nil || s.AnyOf != nil) {
-		b.discriminators[tag] = s
+	for _, tag := range []value{discriminator["propertyName"], raw["discriminator"]} { // AsyncAPI has only the name
+		if name, is := tag.(string); is {
+			b.unions = append(b.unions, union{s, name})
+		}
 	}
 	for keyword, v := range raw {
 		n, is := v.(json.Number)

@@ -18,10 +18,8 @@ func (t *Table) Change(next *Table, name string, force bool) (breaks []string, _
 	type succession struct{ from, to *Version }
 	var compared []succession
 	compare := func(from, to *Version, prefix string) {
-		if from == nil || to == nil || from == to || from.Warn && to.Warn {
-			return
-		}
-		if from = from.promised; from == nil || slices.Contains(compared, succession{from, to}) {
+		// One that only warns counts too. Otherwise a detour through such versions would allow anything.
+		if from == nil || to == nil || from == to || slices.Contains(compared, succession{from, to}) {
 			return
 		}
 		compared = append(compared, succession{from, to})
@@ -38,15 +36,11 @@ func (t *Table) Change(next *Table, name string, force bool) (breaks []string, _
 	compare(old, now, "")
 	for _, store := range slices.Concat(old.stores(), now.stores()) {
 		switch {
-		case now != nil && old != nil && old.promised != nil && !api.IncludesPatterns(now.Stores, []string{store}) &&
+		case now != nil && !api.IncludesPatterns(now.Stores, []string{store}) &&
 			(api.IsPattern(store) || next.Of(store) == nil):
 			breaks = append(breaks, store+" would no longer be checked")
 		case !api.IsPattern(store):
-			from, to := t.Of(store), next.Of(store)
-			if from != nil && from.promised == nil && to != nil && !to.Warn { // a trial that has only warned
-				from = t.byPattern(store)
-			}
-			if from != nil && to != nil {
+			if from, to := t.Of(store), next.Of(store); from != nil && to != nil {
 				compare(from, to, fmt.Sprintf("in %s, which moves from schema %s to %s, ", store, from.Name, to.Name))
 			}
 		}

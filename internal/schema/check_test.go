@@ -109,6 +109,7 @@ func TestTheErrorIsTheCause(t *testing.T) {
 	for _, c := range [][3]string{
 		{`{"anyOf":[{"properties":{"k":{"const":"bank"}}},{"properties":{"k":{"const":"card"},"brand":{"enum":["a","b"]}}}]}`,
 			`{"k":"card","brand":"c"}`, `enum: /brand must be one of "a", "b"`},
+		{`{"type":"object","not":{}}`, `{}`, "not: the schema does not allow this event type"},
 		{`{"unevaluatedProperties":false,"allOf":[{"properties":{"a":{},"b":{"items":{"type":"null"}}}}]}`,
 			`{"a":1,"b":[1]}`, "type: /b/0 must be null"},
 	} {
@@ -182,7 +183,6 @@ func TestTheTopOfAFile(t *testing.T) {
 			want: "type: the data must be an object"},
 		{file: `{"additionalProperties":{"type":"object"}}`, typ: "X", data: "x", isBinary: true, want: binary},
 		{file: `{"additionalProperties":{"type":"object"}}`, typ: "X", data: `{}`},
-		{file: `{"properties":{"Retired":{"type":"object","not":{}}}}`, typ: "Retired", data: `{}`, want: unknown},
 		{file: `{"properties":{"Retired":false}}`, typ: "Retired", data: `{}`, want: unknown},
 	} {
 		f, got := mustCompile(t, c.file), ""

@@ -16,21 +16,27 @@ const (
 // Compare returns the changes from one file to the next that can break writers or readers. It allows only what it
 // understands: new types, new optional fields, more values and wider bounds.
 func Compare(old, next *File) (breaks []string) {
-	c := &comparison{
-		meter: unmetered(), kinds: kindsCache{}, tags: map[*subschema]tagSet{}, defaults: map[*subschema]*valueSet{},
-		done: map[compared]bool{},
+	c, finished := compareWithin(maxCompareWork,
+		func(c *comparison) { c.value(pair{old: old.root, next: next.root}, spot{}) })
+	if breaks = append(breaks, c.breaks...); !finished {
+		breaks = append(breaks, "the two versions are too complex to compare")
 	}
-	c.meter.used, c.meter.next = maxWork-maxCompareWork, maxWork
+	return breaks
+}
+
+// compareWithin runs a comparison until it has done so much work.
+func compareWithin(work int64, run func(*comparison)) (c *comparison, finished bool) {
+	c = &comparison{
+		meter: &meter{used: maxWork - work, next: maxWork}, kinds: kindsCache{}, tags: map[*subschema]tagSet{},
+		defaults: map[*subschema]*valueSet{}, done: map[compared]bool{},
+	}
 	defer func() {
-		if failure := recover(); failure == (outOfWork{}) {
-			c.breaks = append(c.breaks, "the two versions are too complex to compare")
-		} else if failure != nil {
+		if failure := recover(); failure != nil && failure != (outOfWork{}) {
 			panic(failure)
 		}
-		breaks = append(breaks, c.breaks...)
 	}()
-	c.value(pair{old: old.root, next: next.root}, spot{})
-	return nil
+	run(c)
+	return c, true
 }
 
 // firstOf shortens a list of breaks for a reply.
@@ -142,7 +148,9 @@ func (c *comparison) defaultsOf(s *subschema) *valueSet {
 	if c.defaults[s] == nil {
 		set := new(valueSet)
 		if c.defaults[s] = set; s.assumed != nil {
-			set.add(*s.assumed)
+			if s.assumed.kind != kindNull { // readers treat a missing field like null anyway
+				set.add(*s.assumed)
+			}
 			return set
 		}
 		for _, e := range s.under("$ref", "allOf", "anyOf", "oneOf") {

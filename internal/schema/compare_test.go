@@ -14,11 +14,12 @@ func TestCompare(t *testing.T) {
 		square     = `{"type":"object","required":["kind"],"properties":{"kind":{"const":"square"}}}`
 		squareR    = `{"type":"object","required":["kind"],"properties":{"kind":{"const":"square"},"r":{"type":"string"}}}`
 		newDefault = "E: the data changes its default, which readers assume for stored events, from "
-		blurred    = "E: the data has alternatives of anyOf that readers can no longer tell apart"
+		blurred    = "E: the data has alternatives of anyOf that readers cannot tell apart, and one of them changes"
 		byKind     = `{"discriminator":{"propertyName":"kind"},"oneOf":[`
 	)
 	untold := func(tag string) string { return `{"type":"object","properties":{"kind":{"const":"` + tag + `"}}}` }
 	retired := func(s string) string { return `{"not":{},` + s[1:] }
+	beside := func(s string) string { return `{"allOf":[{"type":"string","default":"a"}],` + s + `}` }
 	withBase := func(base string) string {
 		return `{"$defs":{"base":` + base + `},"properties":{"A":{"allOf":[{"$ref":"#/$defs/base"},{"type":"object"}]},` +
 			`"B":{"allOf":[{"$ref":"#/$defs/base"},{"required":["b"]}]}}}`
@@ -58,6 +59,10 @@ func TestCompare(t *testing.T) {
 		{`{"anyOf":[` + circle + `,` + retired(squareR) + `]}`, `{"anyOf":[` + retired(squareR) + `,` + circle + `]}`, ""},
 		{`{"anyOf":[` + circle + `,` + retired(squareR) + `]}`, `{"anyOf":[` + circle + `,` + retired(square) + `]}`,
 			"E: /r is removed"},
+		{`{"anyOf":[{"type":"object","additionalProperties":false},` + circle + `]}`, `{"anyOf":[{"type":"object"},` + circle + `]}`, blurred},
+		{`{"prefixItems":[{},{}],"minItems":2}`, `{"prefixItems":[{},{}],"minItems":1}`, "E: /1 becomes optional"},
+		{beside(`"format":"uri"`), beside(`"format":"email"`), "E: the data changes its format from uri to email"},
+		{beside(`"title":"T"`), beside(`"default":null`), newDefault + `"a" to none`},
 		{`{"format":"uuid4"}`, `{"format":"uuid7"}`, "E: the data changes its format from uuid4 to uuid7"},
 		{`{"anyOf":[{"type":"string","default":"a"},{"type":"null"}]}`,
 			`{"anyOf":[{"type":"string","default":"b"},{"type":"null"}]}`,
@@ -141,9 +146,7 @@ func TestChange(t *testing.T) {
 		}
 	}
 	table := NewTable().With(record("shop", "tenant-* orders", "object")).With(record("trial", "tenant-7", "array")).
-		With(record("draft", "drafts", "object?")).
-		With(record("paused", "pauses", "object")).With(record("paused", "pauses", "object?")).
-		With(record("paused", "pauses", "null?")).With(record("canary", "tenant-9", "null?"))
+		With(record("draft", "drafts", "object?"))
 	if a, b, c := table.Of("tenant-7"), table.Of("tenant-70"), table.Of("config"); a.Name != "trial" ||
 		b.Name != "shop" || c != nil {
 		t.Errorf("%v, %v, %v", a, b, c)
@@ -160,13 +163,8 @@ func TestChange(t *testing.T) {
 		{"shop", "tenant-* orders", "null?", "E: the data changes from an object to null"},
 		{"shop", "", "", ""},
 		{"trial", "", "", "in tenant-7, which moves from schema trial to shop"},
-		{"draft", "drafts", "null?", ""},
-		{"draft", "other-drafts", "null", ""},
-		{"canary", "tenant-9", "object", ""},
-		{"canary", "tenant-9", "null", "in tenant-9, which moves from schema shop to canary"},
-		{"paused", "pauses", "array?", ""},
-		{"paused", "pauses", "object", ""},
-		{"paused", "pauses", "null", "E: the data changes from an object to null"},
+		{"draft", "drafts", "null?", "E: the data changes"},
+		{"draft", "drafts", "object", ""},
 	} {
 		next := table.With(record(c[0], c[1], c[2]))
 		_, err := table.Change(next, c[0], false)

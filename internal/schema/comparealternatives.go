@@ -61,7 +61,7 @@ func (c *comparison) alternatives(p pair, at spot, keyword string) {
 		found, likely := false, -1
 		for n := 0; n < len(is) && !found; n++ {
 			if j := (i + n) % len(is); isRetired(old) && isRetired(is[j]) ||
-				!c.differ(old.to, is[j].to, anyKind, func(string) bool { return true }) {
+				!c.differ(old.to, is[j].to, anyKind, everyTag) {
 				if found = c.try(c.part, pair{old: old.to, next: is[j].to}, at); found || likely < 0 {
 					likely = j
 				}
@@ -74,14 +74,13 @@ func (c *comparison) alternatives(p pair, at spot, keyword string) {
 		}
 	}
 	isEnum := func(e edge) bool { return e.to.resolved().values != nil }
-	for i, j := range successors { // an alternative that grows must not reach into another
-		for k, other := range successors {
-			if j >= 0 && other >= 0 && j != other && !isTold(is[other], is[j]) &&
-				!(isEnum(is[other]) && isEnum(is[j])) &&
-				(isTold(was[k], was[i]) || isEnum(was[i]) && !isEnum(is[j])) {
-				c.add(at, "has alternatives of %s that readers can no longer tell apart", keyword)
-				return
-			}
+	for i, j := range successors { // one that overlaps another must not grow, or it would admit what that refuses
+		if j >= 0 && slices.ContainsFunc(successors, func(other int) bool {
+			return other >= 0 && other != j && !(isEnum(is[other]) && isEnum(is[j])) &&
+				!c.differ(is[other].to, is[j].to, kinds, everyTag)
+		}) && !c.try(c.part, pair{was[i].to, is[j].to, true}, at) {
+			c.add(at, "has alternatives of %s that readers cannot tell apart, and one of them changes", keyword)
+			return
 		}
 	}
 	for j, next := range is {
@@ -92,6 +91,8 @@ func (c *comparison) alternatives(p pair, at spot, keyword string) {
 		}
 	}
 }
+
+func everyTag(string) bool { return true }
 
 // differ reports whether no value of these kinds fits both, as their JSON types, their values or a tag that counts
 // show.

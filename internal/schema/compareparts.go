@@ -92,6 +92,9 @@ func (c *comparison) items(p pair, at spot, around surroundings) {
 		c.add(at, "has other items")
 		return
 	}
+	if least := *cmp.Or(p.next.MinItems, new(0)); least < min(len(was), *cmp.Or(p.old.MinItems, new(0))) {
+		c.add(at.within(strconv.Itoa(least)), "becomes optional")
+	}
 	for i := range was {
 		c.value(pair{was[i].to, is[i].to, p.exact},
 			at.within(strconv.Itoa(i)).with(around.without(p.old).ofItems(), nil))

@@ -45,7 +45,8 @@ func TestRefusedFiles(t *testing.T) {
 		fileOf(`{"maxLength":18446744073709551615}`):                                "has a maxLength of more than 18 digits",
 		fileOf(`{"pattern":"(a)\\1"}`):                                              "backreference",
 		fileOf(`{"pattern":"^(?i:(?!a)b)"}`):                                        "a lookaround after a flag",
-		fileOf(`{"pattern":"[a-z&&[^e]]"}`):                                         "an intersection of classes",
+		fileOf(`{"pattern":"[a-z&&[^e]]"}`):                                         "an intersection or difference",
+		fileOf(`{"pattern":"[a-z--[e]]"}`):                                          "an intersection or difference",
 		fileOf(`{"pattern":"^.{0,2000}$"}`):                                         "use maxLength",
 		fileOf(`{"patternProperties":{"(":{}}}`):                                    "a pattern for properties that cannot be used",
 		fileOf(`{"description":"` + strings.Repeat("a", api.MaxSchemaBytes) + `"}`): "at most 524288",
@@ -61,22 +62,27 @@ func TestWarnings(t *testing.T) {
 	for file, want := range map[string]string{
 		fileOf(`{"type":"object","requierd":["a"]}`): `#/properties/E has the unknown keyword "requierd", ` +
 			`which is ignored; did you mean required?`,
-		fileOf(`{"type":"object","nullable":true}`):                                  "has nullable",
-		fileOf(`{"anyOf":[{"type":"object"},{"type":"null"}]}`):                      "an event without data fits",
-		fileOf(`{"discriminator":{"propertyName":"a"}}`):                             "ignored without oneOf",
-		fileOf(`{"discriminator":{"propertyName":"a"},"oneOf":[{"type":"object"}]}`): `give "a" a const`,
-		fileOf(`{"contentSchema":{}}`):                                               "has contentSchema, which is not checked",
-		fileOf(`{"type":"object","minLength":1}`):                                    "ignored unless the value is a string",
-		fileOf(`{"properties":{"a":{}}}`):                                            `has no "type": "object"`,
-		fileOf(`{"type":"object","properties":{"a":{"format":"uri"}}}`):              "these formats are not checked: uri;",
-		fileOf(`{"format":"emoji","pattern":"\\p{Extended_Pictographic}"}`):          "has a pattern that is not checked",
-		fileOf(`{"type":"object","required":["a"],"additionalProperties":false}`):    "no value fits",
-		draft7 + `{"$ref":"#/definitions/a","required":["a"]}}}`:                     "has required beside $ref",
-		draft7 + `{"prefixItems":[]}}}`:                                              "which its draft ignores",
-		fileOf(`{"type":"string","enum":[1.0]}`):                                     "has the value 1.0, which is not a string",
-		fileOf(`{"type":"object","properties":{"parent":{"$ref":"#"}}}`):             "refers to the top of the file",
-		`{"properties":{"additionalProperties":false}}`:                              "move it one level up",
-		`{"properties":{"total":{"type":"integer"}}}`:                                "the fields of one event",
+		fileOf(`{"type":"object","nullable":true}`):                                                                    "has nullable",
+		fileOf(`{"anyOf":[{"type":"object"},{"type":"null"}]}`):                                                        "an event without data fits",
+		fileOf(`{"discriminator":{"propertyName":"a"}}`):                                                               "list the alternatives in oneOf",
+		fileOf(`{"discriminator":{"propertyName":"a"},"oneOf":[{"type":"object"}]}`):                                   `give "a" a const`,
+		fileOf(`{"items":[{"type":"string"}]}`):                                                                        "only the first item is checked",
+		fileOf(`{"type":"object","properties":{},"id":{"format":"uuid"}}`):                                             "has id beside its properties",
+		fileOf(`{"type":"object","properties":{},"default":{"type":"boolean"}}`):                                       "has default beside its properties",
+		fileOf(`{"pattern":"/^a$/"}`):                                                                                  "a pattern that nothing matches",
+		fileOf(`{"discriminator":"a","oneOf":[{"properties":{"a":{"const":1}}},{"properties":{"a":{"enum":[1,2]}}}]}`): "a discriminator that is not checked",
+		fileOf(`{"contentSchema":{}}`):                                                                                 "has contentSchema, which is not checked",
+		fileOf(`{"type":"object","minLength":1}`):                                                                      "ignored unless the value is a string",
+		fileOf(`{"properties":{"a":{}}}`):                                                                              `has no "type": "object"`,
+		fileOf(`{"type":"object","properties":{"a":{"format":"uri"}}}`):                                                "these formats are not checked: uri;",
+		fileOf(`{"format":"emoji","pattern":"\\p{Extended_Pictographic}"}`):                                            "has a pattern that is not checked",
+		fileOf(`{"type":"object","required":["a"],"additionalProperties":false}`):                                      "no value fits",
+		draft7 + `{"$ref":"#/definitions/a","required":["a"]}}}`:                                                       "has required beside $ref",
+		draft7 + `{"prefixItems":[]}}}`:                                                                                "which its draft ignores",
+		fileOf(`{"type":"string","enum":[1.0]}`):                                                                       "has the value 1.0, which is not a string",
+		fileOf(`{"type":"object","properties":{"parent":{"$ref":"#"}}}`):                                               "refers to the top of the file",
+		`{"properties":{"additionalProperties":false}}`:                                                                "move it one level up",
+		`{"properties":{"total":{"type":"integer"}}}`:                                                                  "the fields of one event",
 	} {
 		if got := mustCompile(t, file).Warnings; len(got) == 0 || !strings.Contains(got[0], want) {
 			t.Errorf("%s: %q, want %q", file, got, want)
@@ -125,7 +131,7 @@ func TestNamesThatLookLikeMore(t *testing.T) {
 	for file, data := range map[string]string{
 		`{"$schema":"http://json-schema.org/draft-07/schema#","properties":{"E":{"properties":{"a":` + named + `,"b":` +
 			named + `}}}}`: `{"b":{}}`,
-		fileOf(`{"dependentRequired":{"items":["a"]},"properties":{"b":{"prefixItems":[{"type":"null"}]}}}`): `{"b":[1]}`,
+		fileOf(`{"dependentRequired":{"items":["a"]},"x-ui":{"items":[{}]},"properties":{"b":{"prefixItems":[{"type":"null"}]}}}`): `{"b":[1]}`,
 	} {
 		if got := verdict(mustCompile(t, file), "E", data); !strings.HasPrefix(got, "type: /b") {
 			t.Errorf("%s against %s: %q", data, file, got)
@@ -168,6 +174,7 @@ func TestDescribe(t *testing.T) {
 		"placed":{"type":"object","required":["at"],"properties":{
 			"at":{"anyOf":[{"type":"string","format":"date"},{"type":"null"}],"description":"The day."},
 			"parts":{"type":"array","items":{"$ref":"#/$defs/placed"}},
+			"point":{"type":"array","prefixItems":[{"type":"number"}]},
 			"size":{"anyOf":[{"const":"small"},{"type":"string"}]},
 			"span":{"anyOf":[{"const":0},{"type":"string","format":"date"}]},
 			"state":{"enum":["open","paid"]},
@@ -183,7 +190,8 @@ func TestDescribe(t *testing.T) {
 	if want := []string{
 		"Blob: anything Deprecated.", "Placed: object An order.", "at: string (date) or null true The day.",
 		"parts: array false",
-		"parts[]: object false", "prices: object false", "prices.*: number false", "size: string false",
+		"parts[]: object false", "point: array false", "point[0]: number false",
+		"prices: object false", "prices.*: number false", "size: string false",
 		"span: string or integer (date, 0) false", `state: string ("open", "paid") false`,
 	}; !slices.Equal(got, want) {
 		t.Errorf("%q, want %q", got, want)

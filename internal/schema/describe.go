@@ -2,6 +2,7 @@ package schema
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -134,12 +135,16 @@ func (d *describer) fields(path string, parts []part, above []*subschema) {
 			required["."+name] = required["."+name] || !p.optional
 		}
 		d.left -= len(p.Required) / 4
+		index := 0
 		for _, e := range p.edges {
 			switch {
 			case e.keyword == "properties":
 				children["."+e.name] = append(children["."+e.name], e.to)
+			case e.keyword == "prefixItems":
+				name := fmt.Sprintf("[%d]", index)
+				children[name], index = append(children[name], e.to), index+1
 			case e.to.isAnything() || e.to.isNothing():
-			case e.keyword == "items" || e.keyword == "prefixItems":
+			case e.keyword == "items":
 				children["[]"] = append(children["[]"], e.to)
 			case e.keyword == "additionalProperties" || e.keyword == "patternProperties":
 				children[".*"] = append(children[".*"], e.to)
@@ -153,7 +158,7 @@ func (d *describer) fields(path string, parts []part, above []*subschema) {
 			Required: required[name], Description: descriptionOf(inner),
 		}
 		d.left -= 70 + len(field.Path) + len(field.Kind) + len(field.Description)
-		if d.left < 0 || strings.Count(path, ".")+strings.Count(path, "[]") >= maxDescribedDepth {
+		if d.left < 0 || strings.Count(path, ".")+strings.Count(path, "[") >= maxDescribedDepth {
 			d.event.Cut = true
 			return
 		}

@@ -65,9 +65,8 @@ func (l *lint) keywords(s *subschema, raw object) (asserts []string) {
 	for _, keyword := range sortedKeys(raw) {
 		since, isAssertion := assertions[keyword]
 		switch {
-		case keyword == "discriminator" && raw["oneOf"] == nil && raw["anyOf"] == nil &&
-			kindOf(raw[keyword]) == kindObject:
-			l.add(s, "has a discriminator, which is ignored without oneOf; list the subtypes there")
+		case isMisplacedField(raw, keyword):
+			l.add(s, "has %s beside its properties, where it is ignored; if it is a field, move it into them", keyword)
 		case slices.Contains(annotations, keyword), strings.HasPrefix(keyword, "x-"):
 		case keyword == "nullable":
 			l.add(s, `has nullable, which JSON Schema ignores; add "null" to its type`)
@@ -94,6 +93,12 @@ func (l *lint) keywords(s *subschema, raw object) (asserts []string) {
 			}
 		}
 	}
+	if tuple, _ := raw["items"].([]value); len(tuple) == 1 && raw["additionalItems"] == nil && raw["maxItems"] == nil {
+		l.add(s, "has a list as its items, so only the first item is checked; for all, give the schema itself")
+	}
+	if pattern, _ := raw["pattern"].(string); strings.HasSuffix(pattern, "$\n") || strings.HasPrefix(pattern, "/^") {
+		l.add(s, "has a pattern that nothing matches; leave out slashes around it, and a newline at its end")
+	}
 	if s.Ref != nil && s.Ref.Location == fileURL+"#" {
 		l.add(s, "refers to the top of the file, whose properties are the event types")
 	}
@@ -106,6 +111,41 @@ func (l *lint) keywords(s *subschema, raw object) (asserts []string) {
 		}
 	}
 	return asserts
+}
+
+// isMisplacedField reports whether an annotation seems to be the schema of a field with its name.
+func isMisplacedField(raw object, keyword string) bool {
+	field, _ := raw[keyword].(object)
+	properties, isObject := raw["properties"].(object)
+	typ, _ := field["type"].(string)
+	return isObject && slices.Contains(annotations, keyword) && (keyword == "id" && field != nil ||
+		kindsNamed([]string{typ}) != 0 && properties["type"] == nil)
+}
+
+// union is a subschema with the name of its discriminator.
+type union struct {
+	*subschema
+	tag string
+}
+
+// unions warns of discriminators that select no alternative, as far as that is quickly seen.
+func (l *lint) unions(all []union) {
+	compareWithin(maxCompareWork/10, func(c *comparison) {
+		for _, u := range all {
+			choices := u.under("anyOf", "oneOf")
+			selects := choices != nil || u.values != nil
+			for i, e := range choices {
+				selects = selects && c.tagsOf(e.to).values[u.tag] != nil &&
+					!slices.ContainsFunc(choices[:i], func(other edge) bool {
+						return !c.differ(e.to, other.to, kindObject, func(tag string) bool { return tag == u.tag })
+					})
+			}
+			if !selects {
+				l.add(u.subschema, "has a discriminator that is not checked; "+
+					"list the alternatives in oneOf, and give %.40q a const in each", u.tag)
+			}
+		}
+	})
 }
 
 // types warns of a file that does not seem to be about event types.

@@ -77,6 +77,7 @@ var (
 	lookaround    = regexp.MustCompile(`^\(\?<?[=!]`)
 	namedGroup    = regexp.MustCompile(`^\(\?P?<\w+>`)
 	inlineFlags   = regexp.MustCompile(`^\(\?[imsU]{1,4}[:)]`)
+	setOperator   = regexp.MustCompile(`^(&&[^]]|--[\[\\])`) // of Rust, and so of Pydantic
 	posixClass    = regexp.MustCompile(`^\[:\^?[a-z]{4,6}:]`)
 	unicodeEscape = regexp.MustCompile(
 		`^\\u(?:\{([[:xdigit:]]{1,6})}|([dD][89abAB][[:xdigit:]]{2})\\u([dD][c-fC-F][[:xdigit:]]{2})|([[:xdigit:]]{4}))`)
@@ -172,8 +173,8 @@ func (t *translator) class(out *strings.Builder) error {
 		switch c := t.rest[0]; {
 		case c == '\\':
 			out.WriteString(t.escape(true))
-		case strings.HasPrefix(t.rest, "&&[") || strings.HasPrefix(t.rest, `&&\`):
-			return errors.New("an intersection of classes is not supported; use a lookahead")
+		case setOperator.MatchString(t.rest):
+			return errors.New("an intersection or difference of classes is not supported; use a lookahead")
 		case c == '[' && posixClass.MatchString(t.rest):
 			out.WriteString(t.take(len(posixClass.FindString(t.rest))))
 		case c == '[', c == '-' && (afterSet || len(t.rest) > 2 && t.rest[1] == '\\' &&

@@ -66,7 +66,7 @@ func (s *subschema) child(keyword string) *subschema {
 
 // resolved returns the subschema that s stands for, if it only refers to another.
 func (s *subschema) resolved() *subschema {
-	for len(s.asserts) == 1 && len(s.edges) == 1 && s.Required == nil &&
+	for len(s.asserts) == 1 && len(s.edges) == 1 && s.Required == nil && s.format == "" && s.content == "" &&
 		slices.Contains([]string{"$ref", "allOf", "anyOf", "oneOf"},
 			s.edges[0].keyword) {
 		s = s.edges[0].to

@@ -141,7 +141,8 @@ func (s *survey) walk(v value, name string, at place) (work int64) {
 		for _, field := range sortedKeys(v) {
 			inner.pointer = at.pointer + 1 + 3*len(field)
 			inner.isMap = !at.isMap && slices.Contains(mapsOfSchemas, field)
-			inner.isData = at.isData || !at.isMap && slices.Contains(notSchemas, field)
+			inner.isData = at.isData || !at.isMap &&
+				(slices.Contains(notSchemas, field) || strings.HasPrefix(field, "x-"))
 			work += s.walk(v[field], field, inner)
 		}
 	case nil:

@@ -15,9 +15,6 @@ import (
 type Version struct {
 	api.SchemaRecord
 	violations *atomic.Uint64 // of all versions of the name
-	// promised is the last version of the name, up to this one, that refused or was forced. A version that only warns
-	// promises nothing to readers, and takes no promise back. It is nil if there is none.
-	promised *Version
 
 	once sync.Once
 	file *File
@@ -43,10 +40,7 @@ func (t *Table) With(r api.SchemaRecord) *Table {
 	maps.Copy(next.named, t.named)
 	v := &Version{SchemaRecord: r, violations: new(atomic.Uint64)}
 	if old := t.named[r.Name]; old != nil {
-		v.violations, v.promised = old.violations, old.promised
-	}
-	if !r.Warn || r.Forced {
-		v.promised = v
+		v.violations = old.violations
 	}
 	if next.named[r.Name] = v; r.Deleted {
 		delete(next.named, r.Name)
@@ -74,11 +68,7 @@ func (t *Table) Of(store string) *Version {
 	if v := t.exact[store]; v != nil {
 		return v
 	}
-	return t.byPattern(store)
-}
-
-func (t *Table) byPattern(store string) *Version {
-	matches := func(pattern string) bool { return api.MatchStore(pattern, store) && api.IsPattern(pattern) }
+	matches := func(pattern string) bool { return api.MatchStore(pattern, store) }
 	for _, v := range t.named {
 		if slices.ContainsFunc(v.Stores, matches) {
 			return v

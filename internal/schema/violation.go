@@ -103,7 +103,11 @@ func (f fault) violation(file *File, data value) *Violation {
 		}
 	}
 	if n := len(f.InstanceLocation); n == 0 || n == 1 && isFalse(f.ValidationError) {
-		return &Violation{Rule: ruleUnknown, Message: "the schema does not allow this event type"}
+		v := &Violation{Rule: ruleUnknown, Message: "the schema does not allow this event type"}
+		if n == 1 && f.source != nil && f.source.child("not") != nil { // it is retired
+			v.Rule = "not"
+		}
+		return v
 	}
 	var path []step
 	for _, token := range f.InstanceLocation[1:] {

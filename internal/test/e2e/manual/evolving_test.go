@@ -63,7 +63,7 @@ amounts.print_amounts(quorate.TypedQuorate(os.environ["QUORATE_API"]), "tenant-1
 	// The old type is retired, and its stored events are misfits.
 	r.PasteSaying(r.sourced+`! quorate append tenant-1 order-4 OrderPlaced '{"total":1}'`, "schema_violation")
 	r.PasteSaying(r.sourced+"! quorate schema check tenant-1 events.json", "misfits: 2.")
-	r.PasteSaying(r.sourced+"quorate read 'tenant-*' --type OrderPlaced --since 7d", "order-1@0", "order-2@0")
+	r.PasteSaying(r.sourced+"quorate read 'tenant-*' --type OrderPlaced --json", `"order-1"`, `"order-2"`)
 
 	// The view's cast accepts an integer that is written with a fraction.
 	r.run(`quorate append tenant-1 order-4 OrderPlaced.v2 '{"amount":12.0,"currency":"GBP"}'`)
