@@ -274,6 +274,20 @@ func (u *unpacker) recordOf(position uint64, value []byte) []byte {
 	return record
 }
 
+// lacksBlock reports whether a block has nothing of the body that a value refers to. Its key may be damaged, and then
+// no erasure would find it. So the event must stay damaged until the replica is recopied.
+func (u *unpacker) lacksBlock(position uint64, value []byte) bool {
+	ref, ok := referenceOf(position, value)
+	for at, end := ref.offset, ref.offset+ref.length; ok && u.cursor != nil && at < end; {
+		part := make([]byte, min(blockSize-at%blockSize, end-at))
+		if u.read(part, at); bytes.Count(part, []byte{0}) == len(part) {
+			return true
+		}
+		at += uint64(len(part))
+	}
+	return false
+}
+
 // verifyBodies checks that the bodies do not overlap, and that nothing lies between them. An erasure would miss that.
 func (d *disk) verifyBodies(stop func() error) error {
 	bodies := d.tx.Bucket(bucketBodies)

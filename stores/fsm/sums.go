@@ -107,7 +107,7 @@ func (f *FSM) Heal(position uint64, item []byte) error {
 		if _, err := checkRecord(position, value); err == nil {
 			return errSound
 		}
-		if len(value) >= 4 {
+		if stored, _ := d.stored(position); len(value) >= 4 && !d.packed.lacksBlock(position, stored) {
 			_, fitsReference := referenceOf(position, slices.Concat(item[:4], value[4:]))
 			if fitsReference || bytes.Equal(value[:4], item[:4]) || bytes.Equal(value[4:], item[4:]) {
 				return nil

@@ -21,7 +21,7 @@ func (d *Directory) RefuteUsers(position uint64) { d.refuted.Store(position) }
 // ConfigElsewhere returns the highest Hello.Config of the other voters that are up.
 func (d *Directory) ConfigElsewhere() uint64 { return d.config.Load() }
 
-// SchemasElsewhere returns the highest Hello.Schemas of the other voters that are up.
+// SchemasElsewhere returns the highest Hello.Schemas that another voter has sent, even if that is down by now.
 func (d *Directory) SchemasElsewhere() uint64 { return d.schemas.Load() }
 
 // knownUsers follows the Hello.Users of a node.
@@ -40,7 +40,7 @@ func (k knownUsers) after(position uint64, now time.Time) knownUsers {
 }
 
 func (d *Directory) noteUsersLocked() {
-	newest, furthest, schemas := d.users.Load(), uint64(0), uint64(0)
+	newest, furthest, schemas := d.users.Load(), uint64(0), d.schemas.Load()
 	for _, id := range d.votersLocked() {
 		if s := d.seen[id]; s.up && !s.hello.Apart && !s.hello.Back && !d.partedLocked(s.hello) {
 			newest, furthest = max(newest, s.users.settled), max(furthest, s.hello.Config)

@@ -13,7 +13,7 @@ func TestUsersElsewhere(t *testing.T) {
 		now = now.Add(time)
 		for id, position := range map[string]uint64{"b~1": newest, "c~1": 5, "x~1": 99} { // x is no member
 			h := hello(id)
-			h.Users = position
+			h.Users, h.Schemas = position, position
 			d.hear(h)
 		}
 		d.age()
@@ -29,8 +29,8 @@ func TestUsersElsewhere(t *testing.T) {
 	now = now.Add(downAfter + 1)
 	d.age()
 	d.age()
-	if got := d.UsersElsewhere(); got != 9 {
-		t.Errorf("once the others are down, the position is %d", got)
+	if users, schemas := d.UsersElsewhere(), d.SchemasElsewhere(); users != 9 || schemas != 11 {
+		t.Errorf("once the others are down, the positions are %d and %d", users, schemas)
 	}
 	d.RefuteUsers(9)
 	pass(0, 5, 0)
