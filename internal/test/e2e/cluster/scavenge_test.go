@@ -3,8 +3,8 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"reflect"
-	"strings"
 	"sync/atomic"
 	"testing"
 
@@ -14,6 +14,7 @@ import (
 	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/internal/test/e2e"
 	"github.com/quorate/quorate/internal/test/testcluster"
+	"github.com/quorate/quorate/internal/test/testevents"
 )
 
 // TestScavenging: the space of deleted events is freed on every node while events are appended, also
@@ -27,7 +28,7 @@ func TestScavenging(t *testing.T) {
 		s := cl.Store("orders")
 		ctx, cancel := context.WithTimeout(t.Context(), 2*testcluster.Patience)
 		defer cancel()
-		big := []byte(fmt.Sprintf("%q", strings.Repeat("x", 10_000)))
+		big := testevents.RandomText(rand.New(rand.NewPCG(1, 1)), 10_000)
 		event := func(id string) api.NewEvent {
 			return api.NewEvent{ID: id, Type: "Big", Tags: []string{"big"}, Data: big}
 		}

@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"strings"
@@ -11,6 +12,7 @@ import (
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/test/e2e"
 	"github.com/quorate/quorate/internal/test/testcluster"
+	"github.com/quorate/quorate/internal/test/testevents"
 )
 
 // TestShortStateFile: if a state file is truncated to any length, while in use or while its node is down, the
@@ -26,8 +28,9 @@ func TestShortStateFile(t *testing.T) {
 		defer cancel()
 		const events = 300
 		var batch []string
-		for i := range events {
-			batch = append(batch, fmt.Sprintf(`{"type":"A","data":"%d%s"}`, i, strings.Repeat("x", 1000)))
+		random := rand.New(rand.NewPCG(1, 1))
+		for range events {
+			batch = append(batch, fmt.Sprintf(`{"type":"A","data":%s}`, testevents.RandomText(random, 1000)))
 		}
 		if _, failed := e2e.Request[api.AppendResponse](t, cl.Conn(), "es.orders.write.append.s",
 			`{"events":[`+strings.Join(batch, ",")+`]}`); failed != nil {
