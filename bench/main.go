@@ -1,5 +1,5 @@
 // Command bench measures Quorate and its peers on one machine and in one run, and prints ratios. Each system
-// runs as three processes and gets the same work through its own client. One system is under load at a time
+// runs as three servers and gets the same work through its own client. One system is under load at a time
 // while the others are idle, in the order A B C B C A. Absolute figures from a small machine mean little, so
 // docs/benchmarks.md shows the ratios.
 //
