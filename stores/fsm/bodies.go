@@ -22,7 +22,7 @@ import (
 //	           its bytes
 //	meta       bodies → the string's length (8) · CRC32C over key and length (4)
 //
-// No record has the 0, since streams are numbered from 1. The body is S2 unless the two lengths are equal.
+// No record has the 0, since streams are numbered from 1. The body is Snappy unless the two lengths are equal.
 // Bytes that belong to no body are zero, and a block of zeroes is left out.
 var bucketBodies = []byte("bodies")
 
@@ -76,7 +76,7 @@ func (p *packer) pack(position uint64, record []byte) (_ []byte, err error) {
 		p.bodies.FillPercent, p.block = 1, readBlock(p.bodies, p.end/blockSize)
 	}
 	body := record
-	if p.scratch = s2.Encode(p.scratch[:cap(p.scratch)], record); len(p.scratch) < len(record)-len(record)/8 {
+	if p.scratch = s2.EncodeSnappy(p.scratch[:cap(p.scratch)], record); len(p.scratch) < len(record)-len(record)/8 {
 		body = p.scratch
 	}
 	r := newReader(record[4:])

@@ -48,15 +48,15 @@ func TestLargeEventsOnDisk(t *testing.T) {
 		{"random text of 4 KiB", func(random *rand.Rand) []byte { return testevents.RandomText(random, 4096) }, 1.1},
 	} {
 		event := c.data(rand.New(rand.NewPCG(1, 1)))
-		shrunk := float64(len(s2.Encode(nil, event))) / float64(len(event))
+		shrunk := float64(len(s2.EncodeSnappy(nil, event))) / float64(len(event))
 		if !api.ValidJSON(event) || shrunk < 0.5 {
-			t.Fatalf("%s are too easy: S2 makes them %.2f of their size", c.name, shrunk)
+			t.Fatalf("%s are too easy: Snappy makes them %.2f of their size", c.name, shrunk)
 		}
 		for _, batch := range []int{500, 1} { // a busy store, and one that is flushed after each event
 			f, n := openNew(t), max(1500, 8*batch)
 			fillWith(t, f, n, batch, c.data)
 			ratio := float64(diskUsed(t, f.cfg.Path)) / float64(n*len(event))
-			t.Logf("%s, which S2 makes %.2f, %d at a time: %.3f", c.name, shrunk, batch, ratio)
+			t.Logf("%s, which Snappy makes %.2f, %d at a time: %.3f", c.name, shrunk, batch, ratio)
 			if ratio > c.most && (batch > 1 || ratio > c.most+0.05) { // a small file has relatively more free pages
 				t.Errorf("%s, %d at a time, take %.2f times their data; want %.2f", c.name, batch, ratio, c.most)
 			}
@@ -212,7 +212,7 @@ func TestDamageOfPackedEvents(t *testing.T) {
 		}))
 		page, err := f.ReadAll(AllQuery{Limit: 9, MaxBytes: noLimit})
 		if err == nil && reflect.DeepEqual(page.Events, readAll(t, sound)) {
-			continue // S2 has several ways to say the same
+			continue // Snappy has several ways to say the same
 		}
 		positions, _ := f.DamagedEvents(t.Context(), 0, 9)
 		if !errors.Is(err, ErrDamaged) || !errors.Is(f.Verify(t.Context()), ErrDamaged) || len(positions) == 0 {
@@ -247,9 +247,9 @@ func TestDamageOfPackedEvents(t *testing.T) {
 	}
 }
 
-// testdata/format-7.db.s2 must open in every later build. It is written only if it is missing.
+// testdata/format-7.db.snappy must open in every later build. It is written only if it is missing.
 func TestOpensFormat7(t *testing.T) {
-	const sample = "testdata/format-7.db.s2"
+	const sample = "testdata/format-7.db.snappy"
 	want := openOnDisk(t, "a")
 	fillWith(t, want, 4, 2, orders(1500))
 	fillWith(t, want, 4, 4, func(random *rand.Rand) []byte { return testevents.RandomText(random, 1500) })
@@ -259,7 +259,7 @@ func TestOpensFormat7(t *testing.T) {
 	if errors.Is(err, os.ErrNotExist) && *update {
 		var file bytes.Buffer
 		succeed(t, want.db.View(func(tx *bolt.Tx) error { _, err := tx.WriteTo(&file); return err }))
-		packed = s2.Encode(nil, file.Bytes())
+		packed = s2.EncodeSnappy(nil, file.Bytes())
 		err = os.WriteFile(sample, packed, 0o644)
 	}
 	file, failed := s2.Decode(nil, packed)

@@ -31,7 +31,6 @@ func TestFullDisk(t *testing.T) {
 	c.CreateStore(cl, "orders")
 	load := testcluster.StartLoad([]*client.Client{client.New(c.Nodes[0].Connect()), client.New(c.Nodes[1].Connect())},
 		"orders", 2)
-	big := fmt.Sprintf(`{"events":[{"type":"Big","data":%q}]}`, strings.Repeat("x", 200_000))
 	nc := c.Nodes[0].Connect()
 	for written := 0; written < 60<<20; {
 		if _, failed := e2e.Request[api.AppendResponse](t, nc, "es.orders.write.append.big", big); failed == nil {

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -13,6 +14,7 @@ import (
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/test/e2e"
 	"github.com/quorate/quorate/internal/test/testcluster"
+	"github.com/quorate/quorate/internal/test/testevents"
 )
 
 // smallDisk gives a node that was not started yet a disk of its own.
@@ -34,14 +36,16 @@ func smallDisk(t *testing.T, n *testcluster.Node, size string) {
 	})
 }
 
-// bigAppend appends one event of 200,000 bytes, and retries as long as the error is retryable, such as a
-// brief lack of room.
+// big is an append that takes 200,000 bytes on disk, since it cannot be compressed.
+var big = fmt.Sprintf(`{"events":[{"type":"Big","data":%s}]}`,
+	testevents.RandomText(rand.New(rand.NewPCG(1, 1)), 200_000))
+
+// bigAppend sends big, and retries as long as the error is retryable, such as a brief lack of room.
 func bigAppend(t *testing.T, nc *nats.Conn, store string) *api.Error {
 	t.Helper()
-	body := fmt.Sprintf(`{"events":[{"type":"Big","data":%q}]}`, strings.Repeat("x", 200_000))
 	var failed *api.Error
 	testcluster.Eventually(t, "an append to "+store+" is taken or refused", func() error {
-		if _, failed = e2e.Request[api.AppendResponse](t, nc, "es."+store+".write.append.big", body); failed != nil &&
+		if _, failed = e2e.Request[api.AppendResponse](t, nc, "es."+store+".write.append.big", big); failed != nil &&
 			failed.Retryable() {
 			return failed
 		}

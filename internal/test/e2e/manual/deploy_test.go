@@ -46,6 +46,10 @@ func TestDeployNamesWhatExists(t *testing.T) {
 		t.Fatal(err)
 	}
 	e2e.NewReaderShell(t, "NATS_URL="+c.Nodes[0].URL()).Paste("quorate backup orders --expect-every 24h")
+	schema := api.SchemaPutRequest{Stores: []string{"orders"}, Schema: []byte(`{"properties":{"Placed":{}}}`)}
+	if _, err := cl.PutSchema(t.Context(), "shop", schema); err != nil {
+		t.Fatal(err)
+	}
 	clerk := e2e.NewIdentity(t)
 	if _, err := cl.PutUser(t.Context(), "clerk", api.UserPutRequest{Keys: []string{clerk.Key}}); err != nil {
 		t.Fatal(err)
