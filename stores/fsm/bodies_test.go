@@ -146,13 +146,25 @@ func TestErasingEveryOtherPackedEventFreesSpace(t *testing.T) {
 	fillWith(t, f, 5000, 500, func(random *rand.Rand) []byte {
 		return append(testevents.RandomText(random, 400), bytes.Repeat([]byte(" "), 1000)...)
 	})
+	pages := func() (n int) {
+		succeed(t, f.db.View(func(tx *bolt.Tx) error {
+			stats := tx.Bucket(bucketBodies).Stats()
+			n = stats.LeafPageN + stats.LeafOverflowN
+			return nil
+		}))
+		return n
+	}
 	before, _ := f.Bytes()
+	pagesBefore := pages()
 	for i := 0; i < 10; i += 2 {
 		carry(t, f, eraseOf(fmt.Sprint("s", i)))
 	}
 	succeed(t, errors.Join(scrubAll(f.Scrub()), f.Verify(t.Context())))
-	if after, err := f.Bytes(); err != nil || after > before*3/4 || len(readAll(t, f)) != 2500 {
+	if after, err := f.Bytes(); err != nil || after >= before || len(readAll(t, f)) != 2500 {
 		t.Errorf("%d bytes before, and %d after; %v", before, after, err)
+	}
+	if after := pages(); after > pagesBefore*3/4 {
+		t.Errorf("the bodies took %d pages before, and %d after", pagesBefore, after)
 	}
 }
 
