@@ -80,9 +80,6 @@ func newLogin(cfg Config, opts *natsd.Options, password string) (*login, error) 
 	}
 	system := natsd.NewAccount(natsd.DEFAULT_SYSTEM_ACCOUNT)
 	system.Issuer = trusted // the server rejects the account otherwise
-	// Each request of a user has a reply subject in two accounts, and neither is used again. Caching them
-	// costs more than looking them up.
-	opts.NoSublistCache = true
 	opts.TrustedKeys, opts.SystemAccount, opts.Accounts = []string{trusted}, system.Name, append(opts.Accounts, system)
 	return l, nil
 }

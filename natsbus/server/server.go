@@ -127,7 +127,10 @@ func Start(cfg Config) (_ *Server, err error) {
 		Accounts: []*natsd.Account{clients, peers},
 		// The node closes clients' connections itself when it stops, see package farewell.
 		LameDuckGracePeriod: time.Hour, LameDuckDuration: 2 * time.Hour,
-		Routes: routes,
+		// A reply subject is used once, and an append's subject names its stream. Caching them costs more than
+		// looking them up.
+		NoSublistCache: true,
+		Routes:         routes,
 		Cluster: natsd.ClusterOpts{
 			Name: cfg.ClusterName, Host: clusterHost, Port: clusterPort,
 			PingInterval: routePing, MaxPingsOut: routePingsOut,
