@@ -298,30 +298,49 @@ func (g *Group) deadline(size int) time.Time {
 	return time.Now().Add(g.transport.cfg.IOTimeout * time.Duration(1+size/splitBytes))
 }
 
+// selfCall is what askSelf waits with. It is used again only after raft has answered.
+type selfCall struct {
+	answer chan raft.RPCResponse
+	timer  *time.Timer
+}
+
+var selfCalls = sync.Pool{New: func() any {
+	return &selfCall{make(chan raft.RPCResponse, 1), time.NewTimer(time.Hour)}
+}}
+
 // askSelf hands raft a request from this server itself. It bypasses the inboxes, since the caller waits for
 // the answer anyway.
 func (g *Group) askSelf(req, resp any) error {
 	to := g.transport.cfg.LocalID
-	answer := make(chan raft.RPCResponse, 1)
-	timer := time.NewTimer(g.transport.cfg.IOTimeout)
-	defer timer.Stop()
+	c := selfCalls.Get().(*selfCall)
+	c.timer.Reset(g.transport.cfg.IOTimeout)
+	a, err := c.ask(g, req)
+	c.timer.Stop()
+	if err != nil {
+		return g.wrap(to, err)
+	}
+	selfCalls.Put(c)
+	if a.Error != nil {
+		return g.wrap(to, a.Error)
+	}
+	return g.wrapNil(to, copyResponse(resp, a.Response))
+}
+
+func (c *selfCall) ask(g *Group, req any) (none raft.RPCResponse, _ error) {
 	select {
-	case g.consumer <- raft.RPC{Command: req, RespChan: answer}:
-	case <-timer.C:
-		return g.wrap(to, ErrTimeout)
+	case g.consumer <- raft.RPC{Command: req, RespChan: c.answer}:
+	case <-c.timer.C:
+		return none, ErrTimeout
 	case <-g.done:
-		return g.wrap(to, ErrClosed)
+		return none, ErrClosed
 	}
 	select {
-	case a := <-answer:
-		if a.Error != nil {
-			return g.wrap(to, a.Error)
-		}
-		return g.wrapNil(to, copyResponse(resp, a.Response))
-	case <-timer.C:
-		return g.wrap(to, ErrTimeout)
+	case a := <-c.answer:
+		return a, nil
+	case <-c.timer.C:
+		return none, ErrTimeout
 	case <-g.done:
-		return g.wrap(to, ErrClosed)
+		return none, ErrClosed
 	}
 }
 

@@ -194,7 +194,7 @@ func (d *decoder) entries(index, term uint64) []*raft.Log {
 	if n == 0 {
 		return nil
 	}
-	logs, entries := make([]raft.Log, n), make([]*raft.Log, n)
+	logs, entries := newEntries(n)
 	for i := range logs {
 		e := &logs[i]
 		has := d.Byte()
@@ -218,6 +218,18 @@ func (d *decoder) entries(index, term uint64) []*raft.Log {
 		entries[i] = e
 	}
 	return entries
+}
+
+// newEntries makes room for n entries and for pointers to them. Most requests have one, which takes one allocation.
+func newEntries(n uint64) ([]raft.Log, []*raft.Log) {
+	if n > 1 {
+		return make([]raft.Log, n), make([]*raft.Log, n)
+	}
+	one := new(struct {
+		logs    [1]raft.Log
+		entries [1]*raft.Log
+	})
+	return one.logs[:], one.entries[:]
 }
 
 // appendReply encodes what raft answered: the response, or the error alone.
