@@ -221,23 +221,39 @@ func gapAt(tx *bolt.Tx, position uint64) (begin, end uint64, err error) {
 type unpacker struct {
 	cursor  *bolt.Cursor // nil if the file has no bodies
 	scratch []byte
+	memory  arena
+
+	key, stored []byte // the block at the cursor
 
 	position uint64 // of last; a query reads a record twice
 	last     []byte
 }
 
+// seek moves the cursor to the block, or to the next that exists. Most reads start where the last one ended.
+func (u *unpacker) seek(number uint64) {
+	if u.key != nil && !u.cursor.Bucket().Writable() {
+		if parseU64(u.key) == number-1 {
+			u.key, u.stored = u.cursor.Next()
+		}
+		if len(u.key) == 8 && parseU64(u.key) == number {
+			return
+		}
+	}
+	var key [8]byte
+	binary.BigEndian.PutUint64(key[:], number)
+	u.key, u.stored = u.cursor.Seek(key[:])
+}
+
 // read fills zeroes with the string's bytes from the offset on.
 func (u *unpacker) read(to []byte, offset uint64) {
-	var key [8]byte
-	binary.BigEndian.PutUint64(key[:], offset/blockSize)
 	end := offset + uint64(len(to))
-	for k, stored := u.cursor.Seek(key[:]); k != nil; k, stored = u.cursor.Next() {
-		begin := parseU64(k) * blockSize
+	for u.seek(offset / blockSize); u.key != nil; u.key, u.stored = u.cursor.Next() {
+		begin := parseU64(u.key) * blockSize
 		if begin >= end || begin+blockSize <= offset {
 			return
 		}
 		from := max(begin, offset)
-		copyFromBlock(to[from-offset:min(begin+blockSize, end)-offset], int(from-begin), stored)
+		copyFromBlock(to[from-offset:min(begin+blockSize, end)-offset], int(from-begin), u.stored)
 		if begin+blockSize >= end {
 			return
 		}
@@ -256,7 +272,7 @@ func (u *unpacker) recordOf(position uint64, value []byte) []byte {
 	if !ok || u.cursor == nil {
 		return value
 	}
-	record := make([]byte, ref.size)
+	record := u.memory.take(int(ref.size))
 	if ref.length == ref.size {
 		u.read(record, ref.offset)
 	} else {

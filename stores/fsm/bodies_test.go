@@ -310,3 +310,20 @@ func BenchmarkReadLargeEvents(b *testing.B) {
 		}
 	}
 }
+
+func TestASparsePageKeepsLittleMemoryAlive(t *testing.T) {
+	for every, want := range map[int]int{1: 1000, 20: 1} {
+		p, shared := pager{packed: &unpacker{}}, 0
+		for i := range 1000 {
+			if p.packed.last = p.packed.memory.take(4096); i%every == 0 {
+				if &p.own(p.packed.last)[0] == &p.packed.last[0] {
+					shared++
+				}
+				p.bytes += 4096
+			}
+		}
+		if shared != want {
+			t.Errorf("a page with one record in %d shares %d with the unpacker, want %d", every, shared, want)
+		}
+	}
+}

@@ -427,28 +427,19 @@ type pager struct {
 	limit, maxBytes int
 	events          []api.Event
 	bytes           int
-	more            bool      // an event did not fit into the page
-	packed          *unpacker // a record that it has unpacked needs no copy
-	memory          []byte    // holds copies of the records; events point into it
+	more            bool // an event did not fit into the page
+	packed          *unpacker
+	memory          arena // holds copies of the records; events point into it
 }
 
-// Sizes of the chunks that a pager allocates. The first is small, for a page of one event.
-const (
-	firstPiece = 1 << 10
-	lastPiece  = 64 << 10
-)
-
-// own copies a record, which may be in bbolt's memory, into the page's memory. The copy is never overwritten.
+// own copies a record, which may be in bbolt's memory, into the page's memory. A record that was just unpacked
+// needs no copy, unless the page would keep alive the memory of many that it has skipped.
 func (p *pager) own(value []byte) []byte {
-	if last := p.packed.last; len(last) > 0 && len(value) > 0 && &last[0] == &value[0] {
+	last, dense := p.packed.last, p.packed.memory.taken <= 2*p.bytes+len(value)+lastChunk
+	if dense && len(last) > 0 && len(value) > 0 && &last[0] == &value[0] {
 		return value
 	}
-	if cap(p.memory)-len(p.memory) < len(value) {
-		p.memory = make([]byte, 0, max(len(value), min(lastPiece, max(firstPiece, 2*cap(p.memory)))))
-	}
-	start := len(p.memory)
-	p.memory = append(p.memory, value...)
-	return p.memory[start:len(p.memory):len(p.memory)]
+	return append(p.memory.take(len(value))[:0], value...)
 }
 
 // full reports whether the page has as many events as it may.
