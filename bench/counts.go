@@ -10,10 +10,11 @@ import (
 // counts is what a node has done. Unlike processor time, these repeat almost exactly, so they show small gains.
 type counts struct{ Allocations, Bytes, ReadsAndWrites float64 }
 
-// counts returns the average of the three nodes since they began.
+// counts returns the average of the three nodes since they began. It does not ask /metrics, which allocates
+// much for each store.
 func (q *quorate) counts(ctx context.Context) (c counts, _ error) {
 	for i := range 3 {
-		metrics, err := get(ctx, "http://"+q.addr(i, 3)+"/metrics")
+		heap, err := get(ctx, "http://"+q.addr(i, 3)+"/debug/pprof/heap?debug=1")
 		if err != nil {
 			return c, err
 		}
@@ -21,8 +22,8 @@ func (q *quorate) counts(ctx context.Context) (c counts, _ error) {
 		if err != nil {
 			return c, err
 		}
-		c.Allocations += numberAfter(metrics, "\ngo_memstats_mallocs_total ") / 3
-		c.Bytes += numberAfter(metrics, "\ngo_memstats_alloc_bytes_total ") / 3
+		c.Allocations += numberAfter(heap, "\n# Mallocs = ") / 3
+		c.Bytes += numberAfter(heap, "\n# TotalAlloc = ") / 3
 		c.ReadsAndWrites += (numberAfter(io, "syscr: ") + numberAfter(io, "syscw: ")) / 3
 	}
 	return c, nil

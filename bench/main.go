@@ -9,6 +9,7 @@
 //	                    twice as many, and a store of ten million events
 //	go run . -sleeping  only the stores that sleep: -most of them, on the binaries -quorate and -other,
 //	                    and the rows across them, on -quorate
+//	go run . -pairs     only appends and large reads, on -quorate and -other in turn
 //
 // Every append that is counted was acknowledged. JetStream acknowledges before its fsync unless sync_interval
 // is always; both are measured. If a system fails in a row, the row reports that, and the run continues. When
@@ -47,6 +48,7 @@ type config struct {
 	big                 int
 	limit               time.Duration
 	quick, onlySleeping bool
+	pairs               bool
 	rows, systems       *regexp.Regexp
 	out                 string
 	markdown            string
@@ -61,6 +63,7 @@ func main() {
 	rows := flag.String("rows", ".", "regular expression of the rows to measure, by topic or name")
 	flag.StringVar(&c.quorate, "quorate", "../bin/quorate", "the quorate binary")
 	flag.StringVar(&c.other, "other", "", "another quorate binary, measured as one more system: what a change is worth")
+	flag.BoolVar(&c.pairs, "pairs", false, "only compare -quorate with -other, in alternating pairs")
 	flag.StringVar(&c.nats, "nats-server", "nats-server", "the nats-server binary")
 	flag.StringVar(&c.etcd, "etcd", "etcd", "the etcd binary")
 	flag.StringVar(&c.dir, "dir", "", "directory for data, emptied at the end; default a temporary one")
@@ -93,6 +96,10 @@ func main() {
 			"bench: -makers must be positive and -most not negative; -sleeping needs stores, and excludes -quick")
 		os.Exit(2)
 	}
+	if c.pairs && c.other == "" {
+		fmt.Fprintln(os.Stderr, "bench: -pairs needs -other")
+		os.Exit(2)
+	}
 	c.rows, c.systems = regexp.MustCompile(*rows), regexp.MustCompile(*only)
 	if c.quick {
 		c.rounds, c.events, c.big, c.limit = min(c.rounds, 3), min(c.events, 60_000), 0, min(c.limit, 4*time.Minute)
@@ -118,19 +125,22 @@ func run(ctx context.Context, c config) error {
 	b := &bench{config: c, began: time.Now()}
 	r := &b.report
 	r.Machine, r.Command, r.Date = machine(c), c.command, time.Now().UTC().Format(time.DateOnly)
+	peers := !c.onlySleeping && !c.pairs
 	for _, s := range candidates(c) {
-		if s.name() == nameQuorate || s.name() == nameOther || !c.onlySleeping && c.systems.MatchString(s.name()) {
+		if s.name() == nameQuorate || s.name() == nameOther || peers && c.systems.MatchString(s.name()) {
 			b.systems = append(b.systems, s)
 			r.Systems = append(r.Systems, s.name())
 		}
 	}
 	fmt.Println(r.Machine)
 	defer b.stop()
-	if !c.onlySleeping {
+	if peers {
 		b.together(ctx)
 	}
 	switch {
 	case ctx.Err() != nil:
+	case c.pairs:
+		b.builds(ctx)
 	case c.onlySleeping:
 		b.cycle(ctx, b.most)
 		b.sleeping(ctx, b.most)
