@@ -105,7 +105,7 @@ func (a *applier) number(h *head, name string) {
 func (a *applier) write(c *Append, i int, h *head, raw []byte) {
 	a.st.position++
 	rec := appendRecord(a.o.room(len(raw)+recordOverhead), a.st.position, h, c.Time, raw)
-	a.o.addEvent(rec, a.hashes[i], a.st.position)
+	a.o.addEvent(rec, a.hashes[i], a.st.position, a.packs)
 	a.o.unsynced += a.o.tags.add(a.st.position, &c.Events[i])
 	h.push(a.st.position)
 	if a.f.onAppend != nil {

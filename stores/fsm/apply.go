@@ -161,6 +161,7 @@ type applier struct {
 
 	index, term uint64 // of the current entry
 	cut         bool   // the batch changed a stream's state
+	packs       bool   // the current entry's large events are to be packed
 	appended    []span // events that this batch appended; recorded only if OnAppend was called
 }
 
@@ -219,7 +220,7 @@ func (a *applier) entry(data []byte) (Result, error) {
 		return Result{Append: []AppendResult{{Err: e}}}, nil
 	}
 	cmds, raws, changes := a.decoder.cmds, a.decoder.raws, a.decoder.changes
-	a.st.kinds = max(a.st.kinds, uint64(a.decoder.highest))
+	a.st.kinds, a.packs = max(a.st.kinds, uint64(a.decoder.highest)), Packs(data)
 	if a.f.onAppend != nil {
 		a.appended = slices.Grow(a.appended, len(cmds))
 	}

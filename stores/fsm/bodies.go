@@ -12,8 +12,8 @@ import (
 )
 
 // A large record is packed: it is compressed if that helps, and its body is appended to one long string of bytes, which
-// the bucket bodies holds in blocks. The bucket events has a reference in its place. Packing is each replica's own
-// affair: what disk.record returns is the same everywhere.
+// the bucket bodies holds in blocks. The bucket events has a reference in its place. What disk.record returns is the
+// same whether or not a record is packed.
 //
 //	reference  the record's CRC32C (4) · 0 (1) · offset · length of the body · length of the record (uvarint each) ·
 //	           the record's front · CRC32C over position and all this (4)
@@ -64,6 +64,14 @@ type packer struct {
 	scratch []byte
 }
 
+// bodyOf returns the record's body, which is valid until the next call.
+func (p *packer) bodyOf(record []byte) []byte {
+	if p.scratch = s2.EncodeSnappy(p.scratch[:cap(p.scratch)], record); len(p.scratch) < len(record)-len(record)/8 {
+		return p.scratch
+	}
+	return record
+}
+
 // pack returns the reference that stands for the record.
 func (p *packer) pack(position uint64, record []byte) (_ []byte, err error) {
 	if p.bodies == nil {
@@ -75,10 +83,7 @@ func (p *packer) pack(position uint64, record []byte) (_ []byte, err error) {
 		}
 		p.bodies.FillPercent, p.block = 1, readBlock(p.bodies, p.end/blockSize)
 	}
-	body := record
-	if p.scratch = s2.EncodeSnappy(p.scratch[:cap(p.scratch)], record); len(p.scratch) < len(record)-len(record)/8 {
-		body = p.scratch
-	}
+	body := p.bodyOf(record)
 	r := newReader(record[4:])
 	r.readFront(position)
 	ref := append(append(make([]byte, 0, 48), record[:4]...), 0)
@@ -168,55 +173,6 @@ func writeBlock(bodies *bolt.Bucket, number uint64, block []byte) error {
 	return nil
 }
 
-// releaseBody turns the body of an event into zeroes, if it has one.
-func releaseBody(tx *bolt.Tx, position uint64) (err error) {
-	bodies, events := tx.Bucket(bucketBodies), tx.Bucket(bucketEvents)
-	if bodies == nil {
-		return nil
-	}
-	value := events.Get(u64(position))
-	ref, ok := referenceOf(position, value)
-	at, end := ref.offset, ref.offset+ref.length
-	if !ok {
-		if _, damage := checkRecord(position, value); damage == nil {
-			return nil
-		}
-		at, end, err = gapAt(tx, position) // it may be a damaged reference
-	}
-	// bbolt merges a changed page with its neighbour while it has less than half of this, and then splits the result
-	// into full pages. So a run of pages with holes becomes a shorter run.
-	bodies.FillPercent = 64
-	for at < end && err == nil {
-		number, from := at/blockSize, at%blockSize
-		n, block := min(blockSize-from, end-at), readBlock(bodies, number)
-		clear(block[from:][:n])
-		if err = bodies.Delete(u64(number)); err == nil { // only pages from which something was deleted are merged
-			err = writeBlock(bodies, number, block)
-		}
-		at += n
-	}
-	return err
-}
-
-// gapAt returns the part of the string between the sound references before and after the position.
-func gapAt(tx *bolt.Tx, position uint64) (begin, end uint64, err error) {
-	events := tx.Bucket(bucketEvents)
-	for p := position - 1; p > 0; p-- {
-		if ref, ok := referenceOf(p, events.Get(u64(p))); ok {
-			begin = ref.offset + ref.length
-			break
-		}
-	}
-	c := events.Cursor()
-	for k, value := c.Seek(u64(position)); k != nil; k, value = c.Next() {
-		if ref, ok := referenceOf(parseU64(k), value); ok {
-			return begin, ref.offset, nil
-		}
-	}
-	end, err = endOfBodies(tx)
-	return begin, end, err
-}
-
 // unpacker reads packed records in one transaction.
 type unpacker struct {
 	cursor  *bolt.Cursor // nil if the file has no bodies
@@ -278,9 +234,7 @@ func (u *unpacker) recordOf(position uint64, value []byte) []byte {
 	} else {
 		u.scratch = append(u.scratch[:0], make([]byte, ref.length)...)
 		u.read(u.scratch, ref.offset)
-		if n, err := s2.DecodedLen(u.scratch); err == nil && n == len(record) {
-			s2.Decode(record, u.scratch) // the checksum decides
-		}
+		decompress(record, u.scratch)
 	}
 	// What the reference has is known to be sound, and identifies a damaged record.
 	if head := 4 + len(ref.front); !bytes.Equal(record[:4], value[:4]) || !bytes.Equal(record[4:head], ref.front) {
@@ -288,20 +242,6 @@ func (u *unpacker) recordOf(position uint64, value []byte) []byte {
 	}
 	u.position, u.last = position, record
 	return record
-}
-
-// lacksBlock reports whether a block has nothing of the body that a value refers to. Its key may be damaged, and then
-// no erasure would find it. So the event must stay damaged until the replica is recopied.
-func (u *unpacker) lacksBlock(position uint64, value []byte) bool {
-	ref, ok := referenceOf(position, value)
-	for at, end := ref.offset, ref.offset+ref.length; ok && u.cursor != nil && at < end; {
-		part := make([]byte, min(blockSize-at%blockSize, end-at))
-		if u.read(part, at); bytes.Count(part, []byte{0}) == len(part) {
-			return true
-		}
-		at += uint64(len(part))
-	}
-	return false
 }
 
 // verifyBodies checks that the bodies do not overlap, and that nothing lies between them. An erasure would miss that.

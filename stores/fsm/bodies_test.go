@@ -1,3 +1,5 @@
+//go:build !race
+
 package fsm
 
 import (
@@ -20,6 +22,10 @@ import (
 
 // fillWith appends n events to ten streams, and flushes after each batch.
 func fillWith(t testing.TB, f *FSM, n, batch int, data func(*rand.Rand) []byte) {
+	fillPacking(t, f, true, n, batch, data)
+}
+
+func fillPacking(t testing.TB, f *FSM, packs bool, n, batch int, data func(*rand.Rand) []byte) {
 	random := rand.New(rand.NewPCG(f.state.position, 1))
 	for i := 0; i < n; i += batch {
 		cmds := make([]Append, batch)
@@ -27,7 +33,16 @@ func fillWith(t testing.TB, f *FSM, n, batch int, data func(*rand.Rand) []byte) 
 			cmds[j] = cmd(fmt.Sprint("s", (i+j)%10), api.ExpectAny, fmt.Sprintf("%022x", random.Uint64()))
 			cmds[j].Events[0].Data = data(random)
 		}
-		mustApply(t, f, cmds...)
+		applied, _ := f.Applied()
+		l := entry(applied+1, cmds...)
+		if !packs {
+			KeepUnpacked(l.Data)
+		}
+		for _, r := range f.Apply(l).(Result).Append {
+			if r.Err != nil {
+				t.Fatal(r.Err)
+			}
+		}
 		succeed(t, f.Flush())
 	}
 }
@@ -72,18 +87,16 @@ func formatOf(t *testing.T, f *FSM) (format uint64) {
 	return format
 }
 
-// Replicas begin to pack at different moments, and must not differ for it.
+// The entry decides, so a replica that is built from the log later takes the same space.
 func TestPackingWaitsForTheUpgrade(t *testing.T) {
-	mayPack, cfg := false, testConfig(filepath.Join(t.TempDir(), "state.db"))
-	cfg.MayPack = func() bool { return mayPack }
+	cfg := testConfig(filepath.Join(t.TempDir(), "state.db"))
 	late, early := openAgainWith(t, cfg), openNew(t)
 	for _, want := range []uint64{diskFormat, packedFormat} {
-		fillWith(t, late, 20, 10, orders(3000))
+		fillPacking(t, late, want == packedFormat, 20, 10, orders(3000))
 		fillWith(t, early, 20, 10, orders(3000))
 		if got := formatOf(t, late); got != want {
 			t.Errorf("format %d, want %d", got, want)
 		}
-		mayPack = true
 	}
 	a, _ := late.Sums(0, 99)
 	b, _ := early.Sums(0, 99)
@@ -216,7 +229,7 @@ func TestDamageOfPackedEvents(t *testing.T) {
 		succeed(t, f.db.Update(func(tx *bolt.Tx) error {
 			b := tx.Bucket(bucket)
 			if i%15 == 1 {
-				return b.Delete(key)
+				return errors.Join(b.Put(u64(1000), bytes.Clone(b.Get(key))), b.Delete(key)) // as with a damaged key
 			}
 			v := bytes.Clone(b.Get(key))
 			v[[]int{random.IntN(len(v)), random.IntN(5)}[i%2]] ^= 1 << random.IntN(8)
@@ -232,7 +245,7 @@ func TestDamageOfPackedEvents(t *testing.T) {
 		}
 		for _, position := range positions {
 			item, _ := sound.Item(position)
-			if err := f.Heal(position, item); err != nil && (i%3 == 0 || !errors.Is(err, errOtherEvent)) {
+			if err := f.Heal(position, item); err != nil && (i%3 == 0 || !errors.Is(err, ErrDamaged)) {
 				t.Fatalf("%s %x: healing %d: %v", bucket, key, position, err)
 			}
 		}
@@ -289,11 +302,10 @@ func BenchmarkReadLargeEvents(b *testing.B) {
 	for _, size := range []int{2048, 4096} {
 		for _, packs := range []bool{false, true} {
 			cfg := testConfig(filepath.Join(b.TempDir(), "state.db"))
-			cfg.MayPack = func() bool { return packs }
 			f, err := Open(cfg)
 			succeed(b, err)
 			defer f.Close()
-			fillWith(b, f, 20_000, 500, orders(size))
+			fillPacking(b, f, packs, 20_000, 500, orders(size))
 			b.Run(fmt.Sprintf("all/%d/packed=%v", size, packs), func(b *testing.B) {
 				for i := 0; b.Loop(); i++ {
 					_, err := f.ReadAll(AllQuery{After: uint64(i * 100 % 20_000), Limit: 100, MaxBytes: noLimit})

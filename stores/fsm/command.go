@@ -13,7 +13,7 @@ import (
 
 // An entry is one or more commands. The leader may put the requests that are waiting together into one entry.
 //
-//	entry    formatVersion (1) · count (uvarint) · count × command
+//	entry    formatVersion or formatPacked (1) · count (uvarint) · count × command
 //	command  kind (1) · length (uvarint) · body (length bytes)
 //	append   kind 1: time (varint, Unix µs) · expected (varint) · stream (text) · events (uvarint) · event…
 //	several  kind 2: see multistream.go
@@ -26,6 +26,7 @@ import (
 // or a kind returns api.ErrUnknownFormat and changes nothing; the length lets later versions add kinds.
 const (
 	formatVersion = 1
+	formatPacked  = 2 // the same, and its large events are to be packed, see bodies.go
 	kindAppend    = 1
 	kindSeveral   = 2
 
@@ -106,7 +107,7 @@ func Encode(cmds ...Append) []byte {
 	return EncodeBodies(bodies)
 }
 
-// EncodeBodies builds an entry from commands that Body has already encoded.
+// EncodeBodies builds an entry from commands that Body has already encoded. See [Packs] before proposing a large one.
 func EncodeBodies(bodies []Body) []byte {
 	size := 16
 	for i := range bodies {
@@ -119,8 +120,17 @@ func EncodeBodies(bodies []Body) []byte {
 		b = append(b, byte(bodies[i].Kind))
 		b = appendBytes(b, bodies[i].Data)
 	}
+	if len(b)+recordOverhead >= packFrom {
+		b[0] = formatPacked
+	}
 	return b
 }
+
+// Packs reports whether the entry has replicas pack its large events. Release 0.4.0 cannot apply such an entry.
+func Packs(entry []byte) bool { return len(entry) > 0 && entry[0] == formatPacked }
+
+// KeepUnpacked changes an entry so that replicas store its events as they are.
+func KeepUnpacked(entry []byte) { entry[0] = formatVersion }
 
 // Body encodes the command.
 func (a *Append) Body() Body {
@@ -230,7 +240,7 @@ func (d *decoder) reset() {
 
 func (d *decoder) entry(data []byte) error {
 	r := reader{Decoder: wire.NewDecoder(data, errMalformed), share: d.share}
-	if v := r.Byte(); r.Err() == nil && v != formatVersion {
+	if v := r.Byte(); r.Err() == nil && v != formatVersion && v != formatPacked {
 		return fmt.Errorf("%w: version %d", errUnknownFormat, v)
 	}
 	n := r.Count(2)

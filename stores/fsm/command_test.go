@@ -144,7 +144,7 @@ func TestDecodeRefuses(t *testing.T) {
 			several([]string{"a"}, []int{0}, 1, conditionQuery, 0, 0xff, 0xff, 0x7f), errMalformed},
 		{"nothing", nil, errMalformed},
 		{"format 0", []byte{0, 0}, errUnknownFormat},
-		{"format 2", []byte{2, 1, 2, 3}, errUnknownFormat},
+		{"format 3", []byte{3, 1, 2, 3}, errUnknownFormat},
 		{"unknown kind", []byte{formatVersion, 1, Kinds + 1, 2, 'x', 'y'}, errUnknownFormat},
 		{"known kind, then unknown kind",
 			append(append(bytes.Clone(whole[:1]), 3), append(bytes.Clone(whole[2:]), Kinds+1, 0)...), errUnknownFormat},

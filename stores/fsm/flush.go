@@ -140,7 +140,7 @@ func (f *FSM) commit(m *memtable, st state) (err error) {
 	if err := d.runs.Compact(tx, len(m.events), f.bounds, f.hook); err != nil {
 		return err
 	}
-	if err := m.write(tx, &d.runs.Manifest, f.cfg.MayPack); err != nil {
+	if err := m.write(tx, &d.runs.Manifest); err != nil {
 		return err
 	}
 	if err := f.hook("written"); err != nil {
@@ -160,8 +160,8 @@ func (f *FSM) commit(m *memtable, st state) (err error) {
 
 // write puts the memtable into the transaction: events and names at the ends of their buckets, and one run
 // per tree.
-func (m *memtable) write(tx *bolt.Tx, manifest *runs.Manifest, mayPack func() bool) error {
-	if err := m.writeEvents(tx, mayPack); err != nil {
+func (m *memtable) write(tx *bolt.Tx, manifest *runs.Manifest) error {
+	if err := m.writeEvents(tx); err != nil {
 		return err
 	}
 	names := tx.Bucket(bucketNames)
@@ -186,14 +186,13 @@ func (m *memtable) write(tx *bolt.Tx, manifest *runs.Manifest, mayPack func() bo
 	return m.writeKeys(tx)
 }
 
-func (m *memtable) writeEvents(tx *bolt.Tx, mayPack func() bool) (err error) {
+func (m *memtable) writeEvents(tx *bolt.Tx) (err error) {
 	events, p := tx.Bucket(bucketEvents), packer{tx: tx}
 	events.FillPercent = 1 // keys are only appended in ascending order, so fill the pages
-	packs := slices.ContainsFunc(m.events, isLarge) && (mayPack == nil || mayPack())
 	var key [8]byte
 	for i, rec := range m.events {
 		position := m.base.position + 1 + uint64(i)
-		if packs && isLarge(rec) {
+		if i >= m.unpacked && isLarge(rec) {
 			if rec, err = p.pack(position, rec); err != nil {
 				return err
 			}

@@ -39,8 +39,6 @@ type Config struct {
 	// OnApplied is called whenever Glance may have changed: entries were applied, or the file was written
 	// to or replaced. It must not block, nor call the FSM.
 	OnApplied func()
-	// MayPack reports whether large events may be packed, which 0.4.0 cannot read. If it is nil, they may.
-	MayPack func() bool
 	// Shared holds the limits that the node's FSMs share: their flushes take turns. If it is nil, this FSM
 	// never waits for another.
 	Shared *Shared

@@ -15,6 +15,7 @@ type memtable struct {
 	keys     *keyMap // keys that were put or deleted; nil if there are none
 	touched  bool    // keys has unpublished changes
 	arena    []byte  // records are allocated from it
+	unpacked int     // so many of the first events stay unpacked
 	unsynced uint64  // approximate size in bytes
 
 	shownKeys *keyMap // keys as published; never changes
@@ -75,9 +76,12 @@ const (
 )
 
 // addEvent adds a record that was built in the slice that room returned.
-func (m *memtable) addEvent(rec []byte, hash, position uint64) {
+func (m *memtable) addEvent(rec []byte, hash, position uint64, packs bool) {
 	m.arena = m.arena[:len(m.arena)+len(rec)]
 	m.events = append(m.events, rec[:len(rec):len(rec)])
+	if !packs && isLarge(rec) {
+		m.unpacked = len(m.events)
+	}
 	if _, taken := m.ids[hash]; taken {
 		m.twins = append(m.twins, idEntry{hash, position})
 	} else {

@@ -66,6 +66,7 @@ type Scavenged struct {
 type cut struct {
 	position uint64
 	stub     []byte
+	heals    bool // the record is damaged instead, and stub is a sound copy
 }
 
 // Scavenge performs one step. The caller should repeat it while More is true. Reads and applies continue
@@ -105,14 +106,14 @@ func (f *FSM) Scavenge() (did Scavenged, err error) {
 		cuts, swept, after, err = f.findCuts(&did)
 		return err
 	})
-	if errors.Is(err, ErrDamaged) {
-		release()
-		return Scavenged{}, err
-	}
+	unchanged := errors.Is(err, ErrDamaged)
 	if err == nil && len(cuts) > 0 {
 		err = guard(func() error { return f.replace(cuts, swept) })
 	}
 	release()
+	if unchanged || errors.Is(err, errBodyMissed) {
+		return Scavenged{}, err
+	}
 	if err != nil {
 		f.fail(err)
 		return did, err
@@ -262,7 +263,7 @@ func (v *readTx) cuts(
 			if err != nil {
 				return cuts, to, err
 			}
-			cuts = append(cuts, cut{position, stub})
+			cuts = append(cuts, cut{position: position, stub: stub})
 			to++
 			did.Events++
 			did.Bytes += max(0, len(value)-len(stub))
@@ -280,7 +281,7 @@ func (f *FSM) replace(cuts []cut, swept map[string]uint64) error {
 	if err == nil {
 		err = guard(func() error { return f.writeStubs(cuts, swept) })
 	}
-	if err != nil {
+	if err != nil && !errors.Is(err, errBodyMissed) {
 		f.end(err) // under f.flushing, so that no flush starts after the failure
 	}
 	return err
@@ -298,7 +299,10 @@ func (f *FSM) writeStubs(cuts []cut, swept map[string]uint64) error {
 	var key [8]byte
 	for _, c := range cuts {
 		binary.BigEndian.PutUint64(key[:], c.position)
-		if err := releaseBody(tx, c.position); err != nil {
+		if isReference(events.Get(key[:])) { // its stub is longer, and would split a full page in two
+			events.FillPercent = mergeAlways
+		}
+		if err := releaseBody(tx, c); err != nil {
 			return err
 		}
 		if err := events.Delete(key[:]); err != nil { // only pages from which something was deleted are merged

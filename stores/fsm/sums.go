@@ -107,10 +107,10 @@ func (f *FSM) Heal(position uint64, item []byte) error {
 		if _, err := checkRecord(position, value); err == nil {
 			return errSound
 		}
-		if stored, _ := d.stored(position); len(value) >= 4 && !d.packed.lacksBlock(position, stored) {
+		if len(value) >= 4 {
 			_, fitsReference := referenceOf(position, slices.Concat(item[:4], value[4:]))
 			if fitsReference || bytes.Equal(value[:4], item[:4]) || bytes.Equal(value[4:], item[4:]) {
-				return nil
+				return d.inPlace(position, item, f.interrupted(context.Background()))
 			}
 		}
 		return fmt.Errorf("event %d: %w", position, errOtherEvent)
@@ -121,7 +121,7 @@ func (f *FSM) Heal(position uint64, item []byte) error {
 	case err != nil:
 		return err
 	}
-	if err := f.replace([]cut{{position, item}}, nil); err != nil {
+	if err := f.replace([]cut{{position, item, true}}, nil); err != nil {
 		f.fail(err)
 		return err
 	}

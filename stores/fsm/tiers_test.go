@@ -204,11 +204,11 @@ func TestHashesThatMeet(t *testing.T) {
 	}
 	m := newMemtable(state{})
 	for p := uint64(1); p <= 3; p++ {
-		m.addEvent(m.room(1), 7, p)
+		m.addEvent(m.room(1), 7, p, true)
 	}
 	m.shown = layer{events: m.events[:1]}
 	m.undo()
-	m.addEvent(m.room(1), 7, 2)
+	m.addEvent(m.room(1), 7, 2, true)
 	got = nil
 	if _, err := m.candidates(7, func(p uint64) (bool, error) { got = append(got, p); return true, nil }); err != nil ||
 		!reflect.DeepEqual(got, []uint64{1, 2}) {

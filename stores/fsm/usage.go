@@ -12,7 +12,9 @@ import (
 // results are not part of the replicated state, and may differ between replicas.
 
 // Bytes returns the size of the state: the file's pages that are in use, plus unflushed data.
-func (f *FSM) Bytes() (n int64, err error) {
+func (f *FSM) Bytes() (int64, error) { return f.bytesBy(f.used) }
+
+func (f *FSM) bytesBy(size func(*bolt.Tx) int64) (int64, error) {
 	release, err := f.acquire()
 	if err != nil {
 		return 0, err
@@ -23,7 +25,7 @@ func (f *FSM) Bytes() (n int64, err error) {
 		return 0, err
 	}
 	defer tx.Rollback()
-	return f.used(tx), nil
+	return size(tx), nil
 }
 
 // BytesAgainst is Bytes for comparing with a limit. Large events shrink when they are flushed, so if those reach the
@@ -45,13 +47,15 @@ func (f *FSM) BytesAgainst(limit int64) (int64, error) {
 	if err := f.Flush(); err != nil {
 		return 0, err
 	}
-	return f.Bytes()
+	return f.bytesBy(pagesInUse) // what has arrived since may shrink too
 }
 
-func (f *FSM) used(tx *bolt.Tx) int64 {
+func (f *FSM) used(tx *bolt.Tx) int64 { return pagesInUse(tx) + int64(f.pending.Load()+f.held.Load()) }
+
+func pagesInUse(tx *bolt.Tx) int64 {
 	stats := tx.DB().Stats()
 	free := int64(stats.FreePageN+stats.PendingPageN) * int64(tx.DB().Info().PageSize)
-	return max(tx.Size()-free, 0) + int64(f.pending.Load()+f.held.Load())
+	return max(tx.Size()-free, 0)
 }
 
 // StreamCount returns how many streams there are, and how many of the names are not among them, in

@@ -160,7 +160,12 @@ func New(host *Host, cfg Config) *Replica {
 	c.finding.now = cfg.Finding
 	c.place.Store(&c.spec)
 	s := &Replica{core: c, reader: &reader{core: c, looking: make(chan struct{}, lookAgain)}, writer: &writer{core: c}}
-	s.batcher = newBatcher(s.writer, func(entry []byte) (proposal, error) { return c.Group.Propose(entry) })
+	s.batcher = newBatcher(s.writer, func(entry []byte) (proposal, error) {
+		if fsm.Packs(entry) && c.host.CheckUpgraded != nil && c.host.CheckUpgraded("") != nil {
+			fsm.KeepUnpacked(entry)
+		}
+		return c.Group.Propose(entry)
+	})
 	s.batcher.now = func() uint64 { return c.Group.Term() }
 	s.feed = newLiveFeed(s)
 	s.SetLimits(cfg.Spec.Limits)
@@ -220,7 +225,6 @@ func (s *Replica) openMachine() (err error) {
 	s.Machine, err = fsm.Open(fsm.Config{
 		Path: filepath.Join(s.cfg.Dir, StateFile), Store: s.spec.ID, Incarnation: s.spec.Incarnation, Disk: s.self,
 		Logger: s.Log, OnDirty: onDirty, Shared: s.host.Shared, Prior: prior,
-		MayPack:   func() bool { return s.host.CheckUpgraded == nil || s.host.CheckUpgraded("") == nil },
 		OnErasure: s.cfg.OnErasure, OnApplied: s.cfg.OnApplied,
 		OnFatal: func(err error) {
 			if errors.Is(err, fsm.ErrDamaged) {
