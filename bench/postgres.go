@@ -17,7 +17,7 @@ import (
 // a tenant in that table. All clients go straight to the primary.
 type postgres struct {
 	processes
-	// gapless takes each tenant's positions from a counter row, which a reader that must miss nothing needs.
+	// gapless takes each tenant's positions from a counter row, which stays locked until the commit.
 	// Otherwise they come from one sequence, and may become visible out of order.
 	gapless bool
 	servers []*testcluster.Postgres // the primary comes first
@@ -32,7 +32,7 @@ create table events (
 create table heads (tenant int primary key, position bigint);
 create sequence positions`
 
-// The client numbers a stream's versions, as one does that knows the version which it expects.
+// The client supplies versions from a counter, which spares PostgreSQL from looking them up.
 const (
 	insertEvent   = "insert into events (tenant, position, stream, version, type, data) "
 	insertGapless = "with head as (update heads set position = position + 1 where tenant = $1 returning position) " +
