@@ -62,6 +62,7 @@ type packer struct {
 	end     uint64
 	block   []byte // the last one
 	scratch []byte
+	unsound bool // the last page is damaged, so nothing is packed
 }
 
 // bodyOf returns the record's body, which is valid until the next call.
@@ -72,7 +73,7 @@ func (p *packer) bodyOf(record []byte) []byte {
 	return record
 }
 
-// pack returns the reference that stands for the record.
+// pack returns the value that stands for the record.
 func (p *packer) pack(position uint64, record []byte) (_ []byte, err error) {
 	if p.bodies == nil {
 		if p.end, err = endOfBodies(p.tx); err != nil {
@@ -82,6 +83,10 @@ func (p *packer) pack(position uint64, record []byte) (_ []byte, err error) {
 			return nil, err
 		}
 		p.bodies.FillPercent, p.block = 1, readBlock(p.bodies, p.end/blockSize)
+		p.unsound = !endsInOrder(p.bodies, p.end/blockSize)
+	}
+	if p.unsound {
+		return record, nil
 	}
 	body := p.bodyOf(record)
 	r := newReader(record[4:])
@@ -102,13 +107,28 @@ func (p *packer) pack(position uint64, record []byte) (_ []byte, err error) {
 }
 
 func (p *packer) finish() error {
-	if p.bodies == nil {
+	if p.bodies == nil || p.unsound {
 		return nil
 	}
 	if err := writeBlock(p.bodies, p.end/blockSize, p.block); err != nil {
 		return err
 	}
 	return p.tx.Bucket(bucketMeta).Put(bucketBodies, seal(bucketBodies, u64(p.end)))
+}
+
+// endsInOrder reports whether the keys of the last page ascend up to the block, and lead to their values. Splitting a
+// page with a damaged key would put that key into a branch, and hide sound blocks.
+func endsInOrder(bodies *bolt.Bucket, last uint64) bool {
+	c, below, size := bodies.Cursor(), last+1, 0
+	for k, stored := c.Last(); k != nil; k, stored = c.Prev() {
+		if len(k) != 8 || parseU64(k) >= below || bodies.Get(k) == nil {
+			return false
+		}
+		if below, size = parseU64(k), size+len(k)+len(stored); size > 3*blockSize {
+			break
+		}
+	}
+	return true
 }
 
 // endOfBodies returns the string's length. A wrong one would have new bodies overwrite old ones.
@@ -260,7 +280,7 @@ func (d *disk) verifyBodies(stop func() error) error {
 					ErrDamaged, parseU64(k), ref.offset, end)
 			}
 			body, end = append(body[:0], make([]byte, ref.length)...), ref.offset+ref.length
-			d.packed.read(body, ref.offset)
+			lookUp(bodies, body, ref.offset)
 			stray -= nonZero(body)
 		}
 		return stop()

@@ -26,13 +26,15 @@ func releaseBody(tx *bolt.Tx, c cut) error {
 		if err != nil {
 			return err
 		}
-		return clearBodies(bodies, begin, end, func([]byte) {})
+		return clearGap(bodies, begin, end)
 	case !ok:
 		return nil
 	}
 	record := make([]byte, 0, ref.length)
-	collect := func(part []byte) { record = append(record, part...) }
-	err := clearBodies(bodies, ref.offset, ref.offset+ref.length, collect)
+	err := changeBodies(bodies, ref.offset, ref.offset+ref.length, func(part []byte) {
+		record = append(record, part...)
+		clear(part)
+	})
 	if err != nil || c.heals {
 		return err
 	}
@@ -45,6 +47,20 @@ func releaseBody(tx *bolt.Tx, c cut) error {
 	return nil
 }
 
+// rewriteBody heals a packed event where it is, so that the replica keeps its size. It cannot if the reference is
+// damaged, or if another build has compressed the record to another length.
+func rewriteBody(tx *bolt.Tx, c cut) (done bool, err error) {
+	bodies := tx.Bucket(bucketBodies)
+	ref, ok := referenceOf(c.position, tx.Bucket(bucketEvents).Get(u64(c.position)))
+	body := new(packer).bodyOf(c.stub)
+	if !ok || bodies == nil || uint64(len(body)) != ref.length {
+		return false, nil
+	}
+	return true, changeBodies(bodies, ref.offset, ref.offset+ref.length, func(part []byte) {
+		body = body[copy(part, body):]
+	})
+}
+
 // decompress fills the record from its body. After damage, the record fails its checksum.
 func decompress(record, body []byte) []byte {
 	if n, err := s2.DecodedLen(body); err == nil && n == len(record) {
@@ -53,20 +69,43 @@ func decompress(record, body []byte) []byte {
 	return record
 }
 
-// clearBodies turns a part of the string into zeroes, and first shows found what is there.
-func clearBodies(bodies *bolt.Bucket, at, end uint64, found func([]byte)) (err error) {
+// changeBodies lets change rewrite a part of the string, block by block.
+func changeBodies(bodies *bolt.Bucket, at, end uint64, change func([]byte)) (err error) {
 	bodies.FillPercent = mergeAlways
 	for at < end && err == nil {
 		number, from := at/blockSize, at%blockSize
 		n, block := min(blockSize-from, end-at), readBlock(bodies, number)
-		found(block[from:][:n])
-		clear(block[from:][:n])
+		change(block[from:][:n])
 		if err = bodies.Delete(u64(number)); err == nil { // only pages from which something was deleted are merged
 			err = writeBlock(bodies, number, block)
 		}
 		at += n
 	}
 	return err
+}
+
+// clearGap turns a part of the string into zeroes. It may be long, and have few blocks.
+func clearGap(bodies *bolt.Bucket, at, end uint64) (err error) {
+	for at < end && err == nil {
+		key, _ := bodies.Cursor().Seek(u64(at / blockSize))
+		if key == nil {
+			return nil
+		}
+		at = max(at, parseU64(key)*blockSize)
+		next := min(end, at-at%blockSize+blockSize)
+		err, at = changeBodies(bodies, at, next, func(part []byte) { clear(part) }), next
+	}
+	return err
+}
+
+// lookUp fills zeroes with the bytes that changeBodies would find from the offset on. A cursor may find more, since it
+// steps past a damaged key of a branch.
+func lookUp(bodies *bolt.Bucket, to []byte, at uint64) {
+	for len(to) > 0 {
+		n := min(blockSize-at%blockSize, uint64(len(to)))
+		copyFromBlock(to[:n], int(at%blockSize), bodies.Get(u64(at/blockSize)))
+		to, at = to[n:], at+n
+	}
 }
 
 // mergeAlways is a FillPercent. bbolt merges a changed page with its neighbour while it has less than half of that, and
@@ -100,7 +139,7 @@ func (d *disk) inPlace(position uint64, item []byte, stop func() error) error {
 		return err
 	}
 	want, found, wrong := new(packer).bodyOf(item), make([]byte, ref.length), 0
-	d.packed.read(found, ref.offset)
+	lookUp(d.packed.cursor.Bucket(), found, ref.offset)
 	for i := range min(len(want), len(found)) {
 		if want[i] != found[i] {
 			wrong++

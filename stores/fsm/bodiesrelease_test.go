@@ -53,16 +53,17 @@ func TestNoErasureIsProvedWhileDamageHidesABody(t *testing.T) {
 	}))
 	cfg, proved, refused := sound.cfg, 0, 0
 	cfg.Path, cfg.OnFatal = filepath.Join(t.TempDir(), "state.db"), func(error) {}
-	for range 600 {
+	for i := range 600 {
 		bad, at, stream := bytes.Clone(file.Bytes()), spots[random.IntN(len(spots))], fmt.Sprint("s", random.IntN(5))
 		bad[at] ^= 1 << random.IntN(5)
 		succeed(t, os.WriteFile(cfg.Path, bad, 0o600))
 		f, err := Open(cfg)
 		succeed(t, err)
-		positions, _ := f.DamagedEvents(t.Context(), 0, 9)
-		for _, position := range positions {
-			item, _ := sound.Item(position)
-			f.Heal(position, item)
+		for position := range uint64(24 * (i % 2)) { // Heal leaves sound events alone
+			item, _ := sound.Item(position + 1)
+			if f.Heal(position+1, item); f.failure() != nil {
+				t.Fatalf("with byte %d damaged, healing stops the replica: %v", at, f.failure())
+			}
 		}
 		applied, _ := f.Applied()
 		l := entry(applied + 1)
@@ -103,7 +104,58 @@ func TestHealingAnEventWithABlockOfZeroes(t *testing.T) {
 			t.Fatal(err)
 		}
 		succeed(t, errors.Join(f.Heal(1, item), f.Verify(t.Context())))
+		succeed(t, f.read(func(v *readTx) error {
+			stored, err := v.disk.stored(1)
+			if !isReference(stored) {
+				t.Error("the healed event is not packed")
+			}
+			return err
+		}))
 	}
+}
+
+func TestADamagedKeyInTheLastPageDoesNotSpread(t *testing.T) {
+	large := func(random *rand.Rand) []byte { return testevents.RandomText(random, 60_000) }
+	sound := openOnDisk(t, "a")
+	fillWith(t, sound, 5, 5, large)
+	var file bytes.Buffer
+	var spots []int
+	succeed(t, sound.db.View(func(tx *bolt.Tx) error {
+		_, err := tx.WriteTo(&file)
+		spots = spotsOfBodies(file.Bytes(), int(tx.Bucket(bucketBodies).Root()))
+		return err
+	}))
+	cfg := sound.cfg
+	cfg.Path = filepath.Join(t.TempDir(), "state.db")
+	for i := range 16 { // each low bit of the last two keys
+		bad := bytes.Clone(file.Bytes())
+		bad[spots[len(spots)-3-i/8*3]] ^= 1 << (i % 8)
+		succeed(t, os.WriteFile(cfg.Path, bad, 0o600))
+		f, err := Open(cfg)
+		succeed(t, err)
+		fillWith(t, f, 3, 1, large)
+		for _, position := range []uint64{1, 2, 3, 4, 6, 7, 8} {
+			if _, err := f.ReadAll(AllQuery{After: position - 1, Limit: 1, MaxBytes: noLimit}); err != nil {
+				t.Errorf("case %d: %v", i, err)
+			}
+		}
+		f.Close()
+	}
+}
+
+func TestHealingBesideAHugeHole(t *testing.T) {
+	f := openOnDisk(t, "a")
+	fillWith(t, f, 2, 2, orders(2048))
+	succeed(t, f.db.Update(func(tx *bolt.Tx) error { // as if a petabyte had been scavenged
+		return tx.Bucket(bucketMeta).Put(bucketBodies, seal(bucketBodies, u64(1<<50)))
+	}))
+	item, _ := f.Item(2)
+	succeed(t, f.db.Update(func(tx *bolt.Tx) error {
+		reference := bytes.Clone(tx.Bucket(bucketEvents).Get(u64(2)))
+		reference[6] ^= 1
+		return tx.Bucket(bucketEvents).Put(u64(2), reference)
+	}))
+	succeed(t, errors.Join(f.Heal(2, item), f.Verify(t.Context())))
 }
 
 // A stub is longer than a reference, and scattered holes free no page.

@@ -299,6 +299,13 @@ func (f *FSM) writeStubs(cuts []cut, swept map[string]uint64) error {
 	var key [8]byte
 	for _, c := range cuts {
 		binary.BigEndian.PutUint64(key[:], c.position)
+		if c.heals {
+			if done, err := rewriteBody(tx, c); err != nil {
+				return err
+			} else if done {
+				continue
+			}
+		}
 		if isReference(events.Get(key[:])) { // its stub is longer, and would split a full page in two
 			events.FillPercent = mergeAlways
 		}
