@@ -173,7 +173,7 @@ func TestErasingEveryOtherPackedEventFreesSpace(t *testing.T) {
 		carry(t, f, eraseOf(fmt.Sprint("s", i)))
 	}
 	succeed(t, errors.Join(scrubAll(f.Scrub()), f.Verify(t.Context())))
-	if after, err := f.Bytes(); err != nil || after >= before || len(readAll(t, f)) != 2500 {
+	if after, err := f.Bytes(); err != nil || after > before*3/4 || len(readAll(t, f)) != 2500 {
 		t.Errorf("%d bytes before, and %d after; %v", before, after, err)
 	}
 	if after := pages(); after > pagesBefore*3/4 {
