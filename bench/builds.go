@@ -11,18 +11,13 @@ var buildCases = []struct{ clients, stores, size int }{{1, 1, 256}, {64, 1, 4096
 // builds compares -quorate with -other in alternating pairs, which shows a gain that is smaller than the noise.
 func (b *bench) builds(ctx context.Context) {
 	both := []*quorate{b.systems[1].(*quorate), b.systems[0].(*quorate)}
-	note := fmt.Sprintf("medians of %d pairs", userPairs)
 	for _, k := range buildCases {
 		w := workload{clients: k.clients, stores: k.stores, size: k.size}
 		if w.stores == 0 {
 			w.stores = b.stores
 		}
 		name := appendRow("", w.clients, w.stores, data{size: w.size}).Name
-		rows := pairRows{
-			rate: newResult(topicAppends, name+": appends/s", "times the other build's").note(note),
-			time: newResult(topicAppends, name+": the nodes' processor time", "times the other build's").
-				lower().note(note),
-		}
+		rows := buildRows(topicAppends, name, "appends/s")
 		b.pair(ctx, rows, func() error { return b.buildsUnder(ctx, both, w, rows) })
 	}
 	for _, r := range newReadRows(b.events)[1:] { // the large events
@@ -31,13 +26,18 @@ func (b *bench) builds(ctx context.Context) {
 			if whole {
 				name = r.whole.Name
 			}
-			rows := pairRows{
-				rate: newResult(topicRead, name+": events/s", "times the other build's").note(note),
-				time: newResult(topicRead, name+": the nodes' processor time", "times the other build's").
-					lower().note(note),
-			}
+			rows := buildRows(topicRead, name, "events/s")
 			b.pair(ctx, rows, func() error { return b.buildsRead(ctx, both, r, whole, rows) })
 		}
+	}
+}
+
+func buildRows(topic, name, rate string) pairRows {
+	const unit = "times the other build's"
+	note := fmt.Sprintf("medians of %d pairs", userPairs)
+	return pairRows{
+		rate: newResult(topic, name+": "+rate, unit).note(note),
+		time: newResult(topic, name+": the nodes' processor time", unit).lower().note(note),
 	}
 }
 

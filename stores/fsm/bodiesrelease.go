@@ -13,21 +13,10 @@ import (
 // errBodyMissed means that a transaction was given up, and the file is unchanged.
 var errBodyMissed = fmt.Errorf("%w: bodies: a part is not found under its key", ErrDamaged)
 
-// releaseBody turns the body of the event that is cut into zeroes, if it has one.
-func releaseBody(tx *bolt.Tx, c cut) error {
-	bodies := tx.Bucket(bucketBodies)
-	if bodies == nil {
-		return nil
-	}
-	ref, ok := referenceOf(c.position, tx.Bucket(bucketEvents).Get(u64(c.position)))
-	switch {
-	case !ok && c.heals && isLarge(c.stub): // it may be a damaged reference
-		begin, end, err := gapAt(tx, c.position)
-		if err != nil {
-			return err
-		}
-		return clearGap(bodies, begin, end)
-	case !ok:
+// releaseBody turns the body that a value of the bucket events refers to into zeroes, if it refers to one.
+func releaseBody(bodies *bolt.Bucket, position uint64, value []byte) error {
+	ref, ok := referenceOf(position, value)
+	if !ok {
 		return nil
 	}
 	record := make([]byte, 0, ref.length)
@@ -35,30 +24,34 @@ func releaseBody(tx *bolt.Tx, c cut) error {
 		record = append(record, part...)
 		clear(part)
 	})
-	if err != nil || c.heals {
+	if err != nil {
 		return err
 	}
 	if ref.length != ref.size {
 		record = decompress(make([]byte, ref.size), record)
 	}
-	if _, err := checkRecord(c.position, record); err != nil {
-		return fmt.Errorf("event %d: %w", c.position, errBodyMissed)
+	if _, err := checkRecord(position, record); err != nil {
+		return fmt.Errorf("event %d: %w", position, errBodyMissed)
 	}
 	return nil
 }
 
-// rewriteBody heals a packed event where it is, so that the replica keeps its size. It cannot if the reference is
-// damaged, or if another build has compressed the record to another length.
-func rewriteBody(tx *bolt.Tx, c cut) (done bool, err error) {
-	bodies := tx.Bucket(bucketBodies)
-	ref, ok := referenceOf(c.position, tx.Bucket(bucketEvents).Get(u64(c.position)))
-	body := new(packer).bodyOf(c.stub)
-	if !ok || bodies == nil || uint64(len(body)) != ref.length {
+// healBody rewrites a damaged event's body from the sound record, so that the replica keeps its size. It cannot if the
+// reference is damaged, or if another build has compressed the record to another length. Then it clears the body, and
+// the caller must store the record.
+func healBody(bodies *bolt.Bucket, position uint64, value, record []byte) (rewritten bool, err error) {
+	ref, ok := referenceOf(position, value)
+	begin, end := ref.offset, ref.offset+ref.length
+	if ok {
+		if body := new(packer).bodyOf(record); uint64(len(body)) == ref.length {
+			return true, changeBodies(bodies, begin, end, func(part []byte) { body = body[copy(part, body):] })
+		}
+	} else if !isLarge(record) { // it never had a reference
 		return false, nil
+	} else if begin, end, err = gapAt(bodies.Tx(), position); err != nil {
+		return false, err
 	}
-	return true, changeBodies(bodies, ref.offset, ref.offset+ref.length, func(part []byte) {
-		body = body[copy(part, body):]
-	})
+	return false, clearGap(bodies, begin, end)
 }
 
 // decompress fills the record from its body. After damage, the record fails its checksum.

@@ -34,6 +34,16 @@ func spotsOfBodies(file []byte, page int) (spots []int) {
 	return spots
 }
 
+func fileAndSpots(t *testing.T, f *FSM) (_ []byte, spots []int) {
+	var file bytes.Buffer
+	succeed(t, f.db.View(func(tx *bolt.Tx) error {
+		_, err := tx.WriteTo(&file)
+		spots = spotsOfBodies(file.Bytes(), int(tx.Bucket(bucketBodies).Root()))
+		return err
+	}))
+	return file.Bytes(), spots
+}
+
 func TestNoErasureIsProvedWhileDamageHidesABody(t *testing.T) {
 	sound, random, data := openOnDisk(t, "a"), rand.New(rand.NewPCG(1, 2)), map[string][]byte{}
 	for i := range 24 {
@@ -44,17 +54,11 @@ func TestNoErasureIsProvedWhileDamageHidesABody(t *testing.T) {
 	}
 	carry(t, sound, eraseOf("s5")) // leaves holes, into which a piece can slip
 	succeed(t, scrubAll(sound.Scrub()))
-	var file bytes.Buffer
-	var spots []int
-	succeed(t, sound.db.View(func(tx *bolt.Tx) error {
-		_, err := tx.WriteTo(&file)
-		spots = spotsOfBodies(file.Bytes(), int(tx.Bucket(bucketBodies).Root()))
-		return err
-	}))
+	file, spots := fileAndSpots(t, sound)
 	cfg, proved, refused := sound.cfg, 0, 0
 	cfg.Path, cfg.OnFatal = filepath.Join(t.TempDir(), "state.db"), func(error) {}
 	for i := range 600 {
-		bad, at, stream := bytes.Clone(file.Bytes()), spots[random.IntN(len(spots))], fmt.Sprint("s", random.IntN(5))
+		bad, at, stream := bytes.Clone(file), spots[random.IntN(len(spots))], fmt.Sprint("s", random.IntN(5))
 		bad[at] ^= 1 << random.IntN(5)
 		succeed(t, os.WriteFile(cfg.Path, bad, 0o600))
 		f, err := Open(cfg)
@@ -118,17 +122,11 @@ func TestADamagedKeyInTheLastPageDoesNotSpread(t *testing.T) {
 	large := func(random *rand.Rand) []byte { return testevents.RandomText(random, 60_000) }
 	sound := openOnDisk(t, "a")
 	fillWith(t, sound, 5, 5, large)
-	var file bytes.Buffer
-	var spots []int
-	succeed(t, sound.db.View(func(tx *bolt.Tx) error {
-		_, err := tx.WriteTo(&file)
-		spots = spotsOfBodies(file.Bytes(), int(tx.Bucket(bucketBodies).Root()))
-		return err
-	}))
+	file, spots := fileAndSpots(t, sound)
 	cfg := sound.cfg
 	cfg.Path = filepath.Join(t.TempDir(), "state.db")
 	for i := range 16 { // each low bit of the last two keys
-		bad := bytes.Clone(file.Bytes())
+		bad := bytes.Clone(file)
 		bad[spots[len(spots)-3-i/8*3]] ^= 1 << (i % 8)
 		succeed(t, os.WriteFile(cfg.Path, bad, 0o600))
 		f, err := Open(cfg)

@@ -59,13 +59,7 @@ const (
 
 // room returns an empty slice that can take size bytes.
 func (m *memtable) room(size int) []byte {
-	if cap(m.arena)-len(m.arena) < size {
-		next := firstArena
-		if c := cap(m.arena); c > 0 {
-			next = min(2*c, lastArena)
-		}
-		m.arena = make([]byte, 0, max(next, size))
-	}
+	m.arena = withRoom(m.arena, size, firstArena, lastArena)
 	return m.arena[len(m.arena):len(m.arena):cap(m.arena)]
 }
 

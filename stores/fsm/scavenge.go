@@ -294,23 +294,26 @@ func (f *FSM) writeStubs(cuts []cut, swept map[string]uint64) error {
 		return err
 	}
 	defer tx.Rollback() // does nothing after the commit
-	events := tx.Bucket(bucketEvents)
+	events, bodies := tx.Bucket(bucketEvents), tx.Bucket(bucketBodies)
 	events.FillPercent = 1 // pages that are less than half full are merged
 	var key [8]byte
 	for _, c := range cuts {
 		binary.BigEndian.PutUint64(key[:], c.position)
-		if c.heals {
-			if done, err := rewriteBody(tx, c); err != nil {
-				return err
-			} else if done {
-				continue
+		if bodies != nil {
+			value, rewritten := events.Get(key[:]), false
+			if c.heals {
+				rewritten, err = healBody(bodies, c.position, value, c.stub)
+			} else {
+				err = releaseBody(bodies, c.position, value)
 			}
-		}
-		if isReference(events.Get(key[:])) { // its stub is longer, and would split a full page in two
-			events.FillPercent = mergeAlways
-		}
-		if err := releaseBody(tx, c); err != nil {
-			return err
+			switch {
+			case err != nil:
+				return err
+			case rewritten:
+				continue
+			case isReference(value): // its stub is longer, and would split a full page in two
+				events.FillPercent = mergeAlways
+			}
 		}
 		if err := events.Delete(key[:]); err != nil { // only pages from which something was deleted are merged
 			return err

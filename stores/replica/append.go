@@ -271,7 +271,14 @@ func (s *writer) Submit(c fsm.Change, done Done) {
 
 // checkKind refuses a kind of command that the previous release cannot apply, until the upgrade is finished.
 func (s *writer) checkKind(kind int) *api.Error {
-	if kind <= fsm.PreviousKinds || s.host.CheckUpgraded == nil {
+	if kind <= fsm.PreviousKinds {
+		return nil
+	}
+	return s.checkUpgraded()
+}
+
+func (s *writer) checkUpgraded() *api.Error {
+	if s.host.CheckUpgraded == nil {
 		return nil
 	}
 	return s.host.CheckUpgraded("this request")

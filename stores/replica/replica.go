@@ -161,7 +161,7 @@ func New(host *Host, cfg Config) *Replica {
 	c.place.Store(&c.spec)
 	s := &Replica{core: c, reader: &reader{core: c, looking: make(chan struct{}, lookAgain)}, writer: &writer{core: c}}
 	s.batcher = newBatcher(s.writer, func(entry []byte) (proposal, error) {
-		if fsm.Packs(entry) && c.host.CheckUpgraded != nil && c.host.CheckUpgraded("") != nil {
+		if fsm.Packs(entry) && s.checkUpgraded() != nil {
 			fsm.KeepUnpacked(entry)
 		}
 		return c.Group.Propose(entry)
