@@ -4,12 +4,14 @@ package fsm
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	bolt "go.etcd.io/bbolt"
@@ -44,6 +46,33 @@ func fileAndSpots(t *testing.T, f *FSM) (_ []byte, spots []int) {
 	return file.Bytes(), spots
 }
 
+// isProvedErased opens the file, calls first, erases the stream and scrubs. If that succeeds, the data must be gone.
+func isProvedErased(t *testing.T, cfg Config, file []byte, stream string, data []byte, first func(*FSM)) bool {
+	t.Helper()
+	succeed(t, os.WriteFile(cfg.Path, file, 0o600))
+	f, err := Open(cfg)
+	if errors.Is(err, ErrDamaged) {
+		return false
+	}
+	succeed(t, err)
+	defer f.Close()
+	first(f)
+	applied, _ := f.Applied()
+	l, before := entry(applied+1), f.Gone().Erasures
+	l.Data = EncodeBodies([]Body{ChangeBody(eraseOf(stream))})
+	f.Apply(l)
+	if f.Gone().Erasures == before || scrubAll(f.Scrub()) != nil {
+		return false
+	}
+	left, _ := os.ReadFile(cfg.Path)
+	for part := range slices.Chunk(data, 32) {
+		if bytes.Contains(left, part) {
+			t.Fatalf("the scrub of a damaged file leaves data of %s", stream)
+		}
+	}
+	return true
+}
+
 func TestNoErasureIsProvedWhileDamageHidesABody(t *testing.T) {
 	sound, random, data := openOnDisk(t, "a"), rand.New(rand.NewPCG(1, 2)), map[string][]byte{}
 	for i := range 24 {
@@ -60,34 +89,71 @@ func TestNoErasureIsProvedWhileDamageHidesABody(t *testing.T) {
 	for i := range 600 {
 		bad, at, stream := bytes.Clone(file), spots[random.IntN(len(spots))], fmt.Sprint("s", random.IntN(5))
 		bad[at] ^= 1 << random.IntN(5)
-		succeed(t, os.WriteFile(cfg.Path, bad, 0o600))
-		f, err := Open(cfg)
-		succeed(t, err)
-		for position := range uint64(24 * (i % 2)) { // Heal leaves sound events alone
-			item, _ := sound.Item(position + 1)
-			if f.Heal(position+1, item); f.failure() != nil {
-				t.Fatalf("with byte %d damaged, healing stops the replica: %v", at, f.failure())
-			}
-		}
-		applied, _ := f.Applied()
-		l := entry(applied + 1)
-		l.Data = EncodeBodies([]Body{ChangeBody(eraseOf(stream))})
-		f.Apply(l)
-		if f.Gone().Erasures < 2 || scrubAll(f.Scrub()) != nil {
-			refused++
-		} else {
-			proved++
-			left, _ := os.ReadFile(cfg.Path)
-			for part := data[stream]; len(part) > 0; part = part[32:] {
-				if bytes.Contains(left, part[:32]) {
-					t.Fatalf("with byte %d damaged, the scrub leaves data of %s", at, stream)
+		heal := func(f *FSM) {
+			for position := range uint64(24 * (i % 2)) { // Heal leaves sound events alone
+				item, _ := sound.Item(position + 1)
+				if f.Heal(position+1, item); f.failure() != nil {
+					t.Fatalf("with byte %d damaged, healing stops the replica: %v", at, f.failure())
 				}
 			}
 		}
-		f.Close()
+		if isProvedErased(t, cfg, bad, stream, data[stream], heal) {
+			proved++
+		} else {
+			refused++
+		}
 	}
 	if proved < 100 || refused < 100 {
 		t.Errorf("%d erasures were proved, and %d refused", proved, refused)
+	}
+}
+
+// spotsOfElements returns where the leaves below a page have the low bytes of their offsets and lengths.
+func spotsOfElements(file []byte, page int) (spots []int) {
+	le, at := binary.LittleEndian, page*4096
+	for i := range int(le.Uint16(file[at+10:])) {
+		element := at + 16 + 16*i
+		if isBranch := le.Uint16(file[at+8:]) == 1; isBranch {
+			spots = append(spots, spotsOfElements(file, int(le.Uint64(file[element+8:])))...)
+		} else {
+			spots = append(spots, element+4, element+5, element+8, element+9, element+12, element+13)
+		}
+	}
+	return spots
+}
+
+func TestNoErasureIsProvedWhileAMalformedPageCopiesItsData(t *testing.T) {
+	for _, size := range []int{320, 1504} {
+		sound, random, data := openOnDisk(t, "a"), rand.New(rand.NewPCG(1, 2)), map[string][]byte{}
+		for i := range 36 {
+			c := cmd(fmt.Sprint("s", i/2), api.ExpectAny, fmt.Sprint(i))
+			c.Events[0].Data = testevents.RandomText(random, size)
+			data[c.Stream] = append(data[c.Stream], c.Events[0].Data...)
+			mustApply(t, sound, c)
+		}
+		succeed(t, sound.Flush())
+		var file bytes.Buffer
+		var spots []int
+		succeed(t, sound.db.View(func(tx *bolt.Tx) error {
+			_, err := tx.WriteTo(&file)
+			spots = spotsOfElements(file.Bytes(), int(cmp.Or(tx.Bucket(bucketBodies), tx.Bucket(bucketEvents)).Root()))
+			return err
+		}))
+		cfg, proved, refused := sound.cfg, 0, 0
+		cfg.Path, cfg.OnFatal = filepath.Join(t.TempDir(), "state.db"), func(error) {}
+		for range 400 {
+			bad, at := bytes.Clone(file.Bytes()), spots[random.IntN(len(spots))]
+			bad[at] ^= 1 << random.IntN(5)
+			stream := fmt.Sprint("s", random.IntN(18))
+			if isProvedErased(t, cfg, bad, stream, data[stream], func(*FSM) {}) {
+				proved++
+			} else {
+				refused++
+			}
+		}
+		if proved < 40 || refused < 40 {
+			t.Errorf("events of %d bytes: %d erasures were proved, and %d refused", size, proved, refused)
+		}
 	}
 }
 

@@ -111,7 +111,7 @@ func (f *FSM) Scavenge() (did Scavenged, err error) {
 		err = guard(func() error { return f.replace(cuts, swept) })
 	}
 	release()
-	if unchanged || errors.Is(err, errBodyMissed) {
+	if unchanged || errors.Is(err, errLeftAlone) {
 		return Scavenged{}, err
 	}
 	if err != nil {
@@ -279,9 +279,12 @@ func (f *FSM) replace(cuts []cut, swept map[string]uint64) error {
 	defer f.flushing.Unlock()
 	err := f.failure() // the failure may be a commit with an unknown outcome
 	if err == nil {
+		err = guard(func() error { return f.checkPagesOf(cuts) })
+	}
+	if err == nil {
 		err = guard(func() error { return f.writeStubs(cuts, swept) })
 	}
-	if err != nil && !errors.Is(err, errBodyMissed) {
+	if err != nil && !errors.Is(err, errLeftAlone) {
 		f.end(err) // under f.flushing, so that no flush starts after the failure
 	}
 	return err

@@ -121,11 +121,11 @@ func (f *FSM) Heal(position uint64, item []byte) error {
 	case err != nil:
 		return err
 	}
-	if err := f.replace([]cut{{position, item, true}}, nil); err != nil {
+	err = f.replace([]cut{{position, item, true}}, nil)
+	if err != nil && !errors.Is(err, errLeftAlone) {
 		f.fail(err)
-		return err
 	}
-	return nil
+	return err
 }
 
 var errSound = errors.New("the record is sound")

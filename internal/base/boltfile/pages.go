@@ -97,18 +97,30 @@ func (w *walk) claim(id uint64) ([]byte, error) {
 	if err := w.see(id); err != nil {
 		return nil, err
 	}
-	size := uint64(w.meta.pageSize)
-	page := w.data[id*size:]
-	if says := binary.NativeEndian.Uint64(page); says != id {
-		return nil, fmt.Errorf("%w: page %d has the number %d", ErrPages, id, says)
+	page := w.page(id)
+	if page == nil {
+		return nil, fmt.Errorf("%w: page %d has another number, or ends outside the file", ErrPages, id)
 	}
-	overflow := uint64(binary.NativeEndian.Uint32(page[12:]))
-	for i := range overflow {
+	for i := range uint64(len(page))/uint64(w.meta.pageSize) - 1 {
 		if err := w.see(id + 1 + i); err != nil {
 			return nil, err
 		}
 	}
-	return page[:(overflow+1)*size], nil
+	return page, nil
+}
+
+// page returns a page with its overflow pages, or nil if its header does not fit its place.
+func (p *Pages) page(id uint64) []byte {
+	size, pages := uint64(p.meta.pageSize), uint64(p.meta.pages)
+	if id >= pages {
+		return nil
+	}
+	page := p.data[id*size:]
+	length := 1 + uint64(binary.NativeEndian.Uint32(page[12:]))
+	if binary.NativeEndian.Uint64(page) != id || length > pages-id {
+		return nil
+	}
+	return page[:length*size]
 }
 
 // tree checks the tree below a page, whose keys are at least low and, unless it is nil, below high.
