@@ -190,8 +190,8 @@ fmt:: ## Format all Go files.
 BENCH = cd bench && $(GO) build -o ../bin/bench . && exec ../bin/bench -nats-server $(NATSSERVER)/nats-server -etcd $(ETCD)/etcd
 BIG  ?= 10000000
 
-bench:: build e2e-programs $(NATSSERVER) $(ETCD) ## Measure beside PostgreSQL, JetStream and etcd, as ratios within one run, into docs/benchmarks.md: about two hours. BIG=0 leaves out the store of ten million events.
-	$(BENCH) -command "$(strip make bench BIG=$(BIG) $(if $(BENCHFLAGS),BENCHFLAGS='$(BENCHFLAGS)'))" -big $(BIG) -json ../bin/bench.json -markdown ../docs/benchmarks.md -svg ../docs $(BENCHFLAGS)
+bench:: build e2e-programs $(NATSSERVER) $(ETCD) ## Measure beside PostgreSQL, JetStream and etcd, as ratios within one run, into docs/reference/benchmarks.md: about two hours. BIG=0 leaves out the store of ten million events.
+	$(BENCH) -command "$(strip make bench BIG=$(BIG) $(if $(BENCHFLAGS),BENCHFLAGS='$(BENCHFLAGS)'))" -big $(BIG) -json ../bin/bench.json -markdown ../docs/reference/benchmarks.md -svg ../docs/reference $(BENCHFLAGS)
 
 bench-quick:: build e2e-programs $(NATSSERVER) $(ETCD) ## The same for the essential rows, printed only: less than five minutes.
 	$(BENCH) -quick $(BENCHFLAGS)

@@ -143,9 +143,9 @@ func TestTables(t *testing.T) {
 		"### Appends\n\n![Appends, as bars](bench-appends.svg)\n",
 		"| a &lt; b | x/s | 5.00 | 2.50 (×2.00) **2 errors** | **failed** |\n",
 		"| a &lt; b | 120 (70) + 44 | – | – |\n",
-		"| | Quorate | JetStream, sync always | etcd |\n|---|---|---|---|\n| a &lt; b | 2.00 / 5.00 | – | – |\n" +
+		"| what | Quorate | JetStream, sync always | etcd |\n|---|---|---|---|\n| a &lt; b | 2.00 / 5.00 | – | – |\n" +
 			"| a &lt; b, half the rate | 0.50 / 2.00 | – | – |\n",
-		"| time | s | 0.50 | 8.00 (×16.00) |\n\n| | unit | Quorate |\n|---|---|---|\n| own | s | 3.00 |\n",
+		"| time | s | 0.50 | 8.00 (×16.00) |\n\n| what | unit | Quorate |\n|---|---|---|\n| own | s | 3.00 |\n",
 		"- *a &lt; b*: etcd failed: it \\| broke\n",
 		"- *time*: tried often.\n- *time*: etcd is left out: one group.\n",
 		"- JetStream, default: no port\n- late row: no time\n",

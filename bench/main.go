@@ -1,7 +1,7 @@
 // Command bench measures Quorate and its peers on one machine and in one run, and prints ratios. Each system
 // runs as three servers and gets the same work through its own client. One system is under load at a time
 // while the others are idle, in the order A B C B C A. Absolute figures from a small machine mean little, so
-// docs/benchmarks.md shows the ratios.
+// docs/reference/benchmarks.md shows the ratios.
 //
 //	make bench-quick    the essential rows about appends, reads and disk, in less than five minutes
 //	make bench          all rows: also a thousand stores (throughput, idle cost, failover, restart),

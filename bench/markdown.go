@@ -126,7 +126,7 @@ func tableOf(b *strings.Builder, rows []*result, systems []string, unit string, 
 	if unit != "" {
 		head = append([]string{unit}, systems...)
 	}
-	fmt.Fprintf(b, "| | %s |\n|%s\n", strings.Join(head, " | "), strings.Repeat("---|", 1+len(head)))
+	fmt.Fprintf(b, "| what | %s |\n|%s\n", strings.Join(head, " | "), strings.Repeat("---|", 1+len(head)))
 	for _, row := range rows {
 		cells := []string{cell(row.Name)}
 		if unit != "" {

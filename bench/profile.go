@@ -171,7 +171,7 @@ func profileTable(profiles []profiled) string {
 	b.WriteString("\n### Where Quorate's processor time goes\n\n" +
 		wrap("Microseconds per append, of all three nodes together, by what is on the stack. "+
 			"These are CPU profiles of the nodes under load (`quorate server --pprof`), without the clients' own time.",
-			"") + "\n| |")
+			"") + "\n| what |")
 	var names []string
 	for _, p := range profiles {
 		fmt.Fprintf(&b, " %s |", p.Load)

@@ -49,7 +49,7 @@ func TestTimeByPart(t *testing.T) {
 		{"two", 50, map[string]float64{"a": 30, "b": 4}, counts{90, 50, 7}.per(counts{10, 0, 1}, 2)},
 	})
 	for _, want := range []string{
-		"| | one | two |", "allocations | 0 | 40 |", "reads and writes | 0 | 300 |",
+		"| what | one | two |", "allocations | 0 | 40 |", "reads and writes | 0 | 300 |",
 		"| a | 1 | 30 |\n| b | 2 | 4 |\n| **together** | 3 | 34 |\n| appends/s meanwhile | 100 | 50 |",
 	} {
 		if !strings.Contains(table, want) {

@@ -1,5 +1,5 @@
 # The continuous backup of the cluster in kubernetes.yaml. It needs the secret "quorate-backup": see
-# docs/kubernetes.md#back-up.
+# docs/operations/kubernetes.md#back-up.
 apiVersion: apps/v1
 kind: Deployment
 metadata:

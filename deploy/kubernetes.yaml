@@ -1,5 +1,5 @@
 # Three nodes of Quorate, with users and with TLS between them. It needs the secret "quorate", and
-# the image in a registry of yours: see docs/kubernetes.md.
+# the image in a registry of yours: see docs/operations/kubernetes.md.
 ---
 # Clients connect to nats://quorate:4222, or to the HTTP API at http://quorate:5222.
 apiVersion: v1

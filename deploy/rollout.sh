@@ -1,6 +1,6 @@
 #!/bin/sh
 # Replaces the pods that differ from the template in the StatefulSet quorate, without taking the
-# majority of any store. You can interrupt it and run it again. See docs/kubernetes.md.
+# majority of any store. You can interrupt it and run it again. See docs/operations/kubernetes.md.
 #
 # Usage: sh rollout.sh [options for kubectl, such as --namespace shop]
 set -eu

@@ -72,12 +72,13 @@ func (l lossReport) remedies() []string {
 	}
 	if l.Recoverable {
 		all = append(all, fmt.Sprintf("if the disk is gone, the stores can continue with the copies that are left: "+
-			"stop all nodes, and run quorate recover --data DIR --lost %s, see docs/recovering.md#stores-that-are-lost",
+			"stop all nodes, and run quorate recover --data DIR --lost %s, "+
+			"see docs/operations/recovering.md#stores-that-are-lost",
 			l.node))
 	}
 	if l.Stopped == 0 {
-		return append(all,
-			"if the disk is gone, add --accept-loss: the stores continue, see docs/verifying.md#if-no-replica-is-sound")
+		return append(all, "if the disk is gone, add --accept-loss: the stores continue, "+
+			"see docs/operations/verifying.md#if-no-replica-is-sound")
 	}
 	return append(all, "only to give these stores up, add --accept-loss")
 }

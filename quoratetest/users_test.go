@@ -38,12 +38,12 @@ func TestUsersOutliveARestart(t *testing.T) {
 
 func TestTheManualShowsTestWalls(t *testing.T) {
 	source, err := os.ReadFile("walls_test.go")
-	manual, merr := os.ReadFile("../docs/testing-your-program.md")
+	manual, merr := os.ReadFile("../docs/guides/testing-your-program.md")
 	if err := errors.Join(err, merr); err != nil {
 		t.Fatal(err)
 	}
 	if test := string(source[strings.Index(string(source),
 		"func TestWalls"):]); !strings.Contains(string(manual), test) {
-		t.Error("docs/testing-your-program.md does not show TestWalls as it is")
+		t.Error("docs/guides/testing-your-program.md does not show TestWalls as it is")
 	}
 }

@@ -1,4 +1,4 @@
-// Release makes the files of a release from the commit that is checked out. See docs/releasing.md.
+// Release makes the files of a release from the commit that is checked out. See docs/contributing/releasing.md.
 //
 // Their bytes depend on the commit, its tag, the version and the versions of Go and javac, and on nothing else:
 // sources come from git, all timestamps are the commit's, and owners and modes are set explicitly.

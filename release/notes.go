@@ -26,7 +26,7 @@ func (s *source) notes() ([]byte, error) {
 	text = strings.ReplaceAll(text, "](#", "](CHANGELOG.md#")
 	text = relativeLink.ReplaceAllString(text, "]("+s.url("$1")+")")
 	return fmt.Appendf(nil, "## Quorate %s\n\n%s\n\n[How to install it](%s). Made from commit %s with %s.\n",
-		s.version, text, s.url("docs/installing.md"), s.commit, runtime.Version()), nil
+		s.version, text, s.url("docs/start/installing.md"), s.commit, runtime.Version()), nil
 }
 
 // section returns the text below the heading that begins with the version.

@@ -132,7 +132,8 @@ func (m *machine) checkConfined() {
 func (r *trial) readme(t *testing.T) {
 	m := r.boot(t)
 	m.sh("useradd --create-home reader; chown reader .; echo 'reader ALL=NOPASSWD: ALL' > /etc/sudoers.d/reader")
-	install := strings.ReplaceAll(sh(t, r.clone, "grep '^sudo apt install' docs/installing.md"), "amd64", host.arch)
+	install := sh(t, r.clone, "grep '^sudo apt install' docs/start/installing.md")
+	install = strings.ReplaceAll(install, "amd64", host.arch)
 	// Like a reader of the README, continue in a second terminal once the nodes have printed what to try.
 	script := install + "\nquorate dev > dev.log 2>&1 & until grep -qs 'dev-data/env' dev.log; do sleep 0.1; done\n"
 	for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").

@@ -17,7 +17,7 @@ type trial struct {
 	root            string // the image of a clean machine
 }
 
-// TestRelease does what docs/releasing.md says, and uses each file that it produces.
+// TestRelease does what docs/contributing/releasing.md says, and uses each file that it produces.
 func TestRelease(t *testing.T) {
 	if os.Getenv("QUORATE_RELEASE_TEST") == "" {
 		t.Skip("NOT RUN: it takes minutes; make release-test runs it")
@@ -68,7 +68,7 @@ func (r *trial) again(t *testing.T) {
 
 func (r *trial) archives(t *testing.T) {
 	sh(t, r.dist, `sha256sum --check SHA256SUMS; test $(wc -l < SHA256SUMS) = $(ls | grep -cv SHA256SUMS)
-		ls $(grep -ho 'quorate_VERSION_[a-z0-9_.]*' ../docs/*.md | sed "s/VERSION/$1/")
+		ls $(grep -ho 'quorate_VERSION_[a-z0-9_.]*' ../docs/*/*.md | sed "s/VERSION/$1/")
 		grep "image: quorate:$1$" kubernetes.yaml`, r.version)
 	sbom := sh(t, r.dist, "cat *sbom*")
 	for _, on := range platforms {

@@ -125,7 +125,7 @@ func (r repairer) startEmpty(ctx context.Context, spec replica.Spec, to string) 
 // irreparable returns why a damaged replica cannot be recopied, or "" if it can.
 func (r repairer) irreparable(spec replica.Spec) string {
 	if len(spec.Holders()) < 2 {
-		return "the store has no other replica; see docs/verifying.md#if-no-replica-is-sound"
+		return "the store has no other replica; see docs/operations/verifying.md#if-no-replica-is-sound"
 	}
 	repairs, err := r.m.folders.repairs(spec.Group())
 	if err != nil {
@@ -138,7 +138,7 @@ func (r repairer) irreparable(spec replica.Spec) string {
 		if info, err := os.Stat(filepath.Join(r.m.folders.of(spec.Group()), replica.StateFile)); err == nil &&
 			free < repairRoom*uint64(info.Size()) {
 			return fmt.Sprintf("the disk has %d MB free, and it needs %d MB; "+
-				"free space, see docs/failures.md#a-full-disk", free>>20, repairRoom*info.Size()>>20)
+				"free space, see docs/operations/failures.md#a-full-disk", free>>20, repairRoom*info.Size()>>20)
 		}
 	}
 	return ""

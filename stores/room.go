@@ -107,7 +107,8 @@ func (r room) node() string { return raftnode.ServerName(r.leaders.node.ServerID
 // lacks returns a message that states how much space a replica needs.
 func lacks(d replica.Disk, node string, needs uint64) string {
 	return fmt.Sprintf("its replica has no room: %s; %s must be free; free space "+
-		"there (see docs/failures.md#a-full-disk), or give it a larger disk; the copy then continues automatically",
+		"there (see docs/operations/failures.md#a-full-disk), or give it a larger disk; "+
+		"the copy then continues automatically",
 		d.Describe(node), replica.Megabytes(needs))
 }
 

@@ -1,4 +1,4 @@
-// Command tenants gives each customer a store, from sign-up to leaving. docs/tenants.md explains it.
+// Command tenants gives each customer a store, from sign-up to leaving. docs/guides/tenants.md explains it.
 //
 //	make run                               # in another terminal
 //	go run ./examples/tenants signup acme  # creates the store tenant-acme

@@ -24,7 +24,7 @@ import (
 )
 
 type continuousFlags struct {
-	Follow    bool           `help:"With --all: keep running, and back up what has changed in rounds; see docs/continuous-backup.md." env:"-"`
+	Follow    bool           `help:"With --all: keep running, and back up what has changed in rounds; see docs/operations/continuous-backup.md." env:"-"`
 	Every     *time.Duration `help:"With --follow: the time between rounds. Default: 10s." placeholder:"DURATION" env:"-"`
 	KeepFor   *time.Duration `help:"Delete what is not needed to restore any time within this period, such as 14d. Default: delete nothing." placeholder:"DURATION" env:"-"`
 	FullEvery *time.Duration `help:"Give a store that has changed a full backup within this time. Default: 1d." placeholder:"DURATION" env:"-"`

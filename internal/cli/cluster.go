@@ -109,7 +109,7 @@ func (c *clusterInfoCmd) Run(e *env) error {
 			if info.Exposed {
 				fmt.Fprintf(w, "%sWARNING: anyone who reaches %s may do everything: clients need no user. "+
 					"%s explains users;\nstart nodes with --insecure if this is intended\n",
-					before, info.Node, documentURL("docs/users.md"))
+					before, info.Node, documentURL("docs/operations/users.md"))
 			}
 		})
 	})

@@ -179,7 +179,7 @@ var advice = []struct {
 }
 
 var (
-	documents = regexp.MustCompile(`\b(?:subjects|README|ARCHITECTURE|CHANGELOG|docs/[a-z-]+)\.md\b`)
+	documents = regexp.MustCompile(`\b(?:subjects|README|ARCHITECTURE|CHANGELOG|docs/[a-z/-]+)\.md\b`)
 	numbers   = regexp.MustCompile(`\b\d+\b`)
 	// fieldNames matches names such as ack_wait_ms at the start of a text, names such as
 	// options.limits.max_bytes anywhere, and two fields that the cluster's advice mentions.

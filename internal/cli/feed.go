@@ -24,7 +24,7 @@ import (
 
 type feedCmd struct {
 	Store     string `arg:"" pattern:"" help:"A store, or a pattern in quotes, such as 'tenant-*'."`
-	To        string `type:"name" secret:"" help:"Where the events go: nats://HOST for JetStream, https://HOST/PATH for webhooks; see docs/feeds.md." env:"QUORATE_FEED_TO" placeholder:"URL"`
+	To        string `type:"name" secret:"" help:"Where the events go: nats://HOST for JetStream, https://HOST/PATH for webhooks; see docs/guides/jetstream.md and docs/guides/webhooks.md." env:"QUORATE_FEED_TO" placeholder:"URL"`
 	Name      string `type:"name" help:"The feed's name among the store's subscriptions; each feed needs its own. Default: the stream's name, or webhook." env:"QUORATE_FEED_NAME" placeholder:"NAME"`
 	ToTLSCA   string `name:"to-tlsca" type:"existingfile" help:"File with the CA certificates to trust for the target." placeholder:"FILE"`
 	ToTLSCert string `name:"to-tlscert" type:"existingfile" help:"Client certificate for the target." placeholder:"FILE"`

@@ -43,18 +43,18 @@ var protections = []struct {
 	{
 		[]string{"tlscert", "tlskey", "tlsca", "certificate", "key"},
 		func(cfg *node.Config) bool { return cfg.ClientTLS != nil },
-		"serve clients without TLS", "Set tls-cert and tls-key (docs/tls.md)",
+		"serve clients without TLS", "Set tls-cert and tls-key (docs/operations/tls.md)",
 	},
 	{
 		[]string{"user", "password", "creds", "token"},
 		(*node.Config).RequiresUsers,
 		"accept clients without a user",
-		"Set admin for a new cluster, or require users in an existing one (docs/users.md)",
+		"Set admin for a new cluster, or require users in an existing one (docs/operations/users.md)",
 	},
 	{
 		[]string{"secret", "secret-file"},
 		func(cfg *node.Config) bool { return cfg.Nodes != nil },
-		"connect to other nodes without TLS", "Set cluster-secret (docs/tls.md)",
+		"connect to other nodes without TLS", "Set cluster-secret (docs/operations/tls.md)",
 	},
 }
 

@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/internal/server/node"
 )
 
-// TestLeafFlags: the file in docs/hub.md and the equivalent flags give the same settings.
+// TestLeafFlags: the file in docs/operations/hub.md and the equivalent flags give the same settings.
 func TestLeafFlags(t *testing.T) {
 	dir := t.TempDir()
 	web, post, file := filepath.Join(dir, "web.creds"), filepath.Join(dir, "post.creds"), filepath.Join(dir, "q.yaml")

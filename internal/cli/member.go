@@ -240,7 +240,7 @@ func waitsFor(ctx context.Context, cl *client.Client, nodes, all []api.NodeInfo)
 		unsound := func(a api.Alert) bool { return a.Kind == api.AlertDiffering || a.Kind == api.AlertDamaged }
 		if i := slices.IndexFunc(res.Alerts, unsound); i >= 0 {
 			why = "; there may be no sound replica to copy of " + strings.Join(res.Alerts[i].Stores, ", ") +
-				", see docs/verifying.md#if-no-replica-is-sound"
+				", see docs/operations/verifying.md#if-no-replica-is-sound"
 		}
 	}
 	for _, n := range all {

@@ -90,7 +90,7 @@ func printZoneRisks(w *tabwriter.Writer, risks []api.ZoneRisk) {
 		fmt.Fprintf(w, "no move can change that %s\n", risk.Text())
 	}
 	if len(risks) > 0 {
-		fmt.Fprintln(w, "for the causes, see", documentURL("docs/zones.md#zones-at-risk"))
+		fmt.Fprintln(w, "for the causes, see", documentURL("docs/operations/zones.md#zones-at-risk"))
 	}
 }
 

@@ -23,7 +23,7 @@ type recoverCmd struct {
 // Help returns the text that is shown in addition to the flags' help.
 func (c *recoverCmd) Help() string {
 	return "It is needed only for stores that have lost the majority of their replicas. See " +
-		documentURL("docs/recovering.md") + "."
+		documentURL("docs/operations/recovering.md") + "."
 }
 
 // Run works on a stopped node's disk, and does not contact the cluster.

@@ -39,7 +39,7 @@ func (f *logFlags) logger(e *env) *slog.Logger {
 
 type serverCmd struct {
 	Name          string   `type:"name" help:"The node's name; unique in the cluster, and the same at every start." default:"n1"`
-	Zone          string   `type:"name" help:"The rack, room or availability zone that the node is in. A zone gets as few replicas of a store as possible; see docs/zones.md. Default: the zone that the node was in, or else a zone of its own. --zone=- takes it out of its zone." placeholder:"NAME"`
+	Zone          string   `type:"name" help:"The rack, room or availability zone that the node is in. A zone gets as few replicas of a store as possible; see docs/operations/zones.md. Default: the zone that the node was in, or else a zone of its own. --zone=- takes it out of its zone." placeholder:"NAME"`
 	Data          string   `help:"Directory for everything the node keeps." default:"data" placeholder:"DIR"`
 	Listen        string   `help:"Where NATS clients connect." default:"127.0.0.1:4222" placeholder:"HOST:PORT"`
 	ClusterListen string   `help:"Where other nodes connect their NATS routes." default:"127.0.0.1:6222" placeholder:"HOST:PORT"`
@@ -68,7 +68,7 @@ type serverCmd struct {
 }
 
 type apiFlags struct {
-	APIListen string   `name:"api-listen" help:"Where the HTTP API listens; see docs/http.md. Default: it is off." placeholder:"HOST:PORT"`
+	APIListen string   `name:"api-listen" help:"Where the HTTP API listens; see docs/guides/http.md. Default: it is off." placeholder:"HOST:PORT"`
 	APIHost   []string `name:"api-host" type:"name" help:"Without users, the HTTP API serves only this machine. Under this host name, anyone who reaches it may do everything. Repeat for more." placeholder:"HOST"`
 }
 
@@ -193,7 +193,7 @@ func (c *serverCmd) Run(e *env) error {
 // leafFlags connect the node to an existing NATS system as a leaf node, so that the system's clients can use
 // the cluster without connecting to it.
 type leafFlags struct {
-	LeafRemote     []string `help:"The leaf node address of your NATS system, whose clients can then use this cluster. Repeat for its other servers. See docs/hub.md" placeholder:"URL"`
+	LeafRemote     []string `help:"The leaf node address of your NATS system, whose clients can then use this cluster. Repeat for its other servers. See docs/operations/hub.md" placeholder:"URL"`
 	LeafCreds      []string `help:"Credentials of a user of that system; repeat for other accounts." type:"existingfile" placeholder:"FILE" protects:""`
 	LeafUser       []string `help:"The user of this cluster whose rights that system's clients get; one for each --leaf-creds." type:"name" placeholder:"NAME" protects:""`
 	LeafCA         string   `name:"leaf-ca" help:"The authority that signed the certificate of that system, in PEM, if this machine does not trust it." placeholder:"FILE" protects:""`

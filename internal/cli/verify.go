@@ -211,7 +211,7 @@ func (r *verifyReport) end() error {
 	}
 	if damaged+unknown > 0 {
 		return fmt.Errorf("%s not known to be sound; see %s",
-			english.Count(damaged+unknown, "replica"), documentURL("docs/verifying.md"))
+			english.Count(damaged+unknown, "replica"), documentURL("docs/operations/verifying.md"))
 	}
 	return nil
 }

@@ -50,7 +50,7 @@ func (f *viewFlags) database() (*sqlview.Database, error) {
 
 type viewJobFlags struct {
 	viewFlags
-	SQL      string `arg:"" name:"file" type:"path" help:"The SQL file: statements that create the tables, then those for each event under headings \"-- on TYPE\"; see docs/views.md."`
+	SQL      string `arg:"" name:"file" type:"path" help:"The SQL file: statements that create the tables, then those for each event under headings \"-- on TYPE\"; see docs/guides/views.md."`
 	Name     string `type:"name" help:"The view's name. Default: the file's name without its extension." env:"QUORATE_VIEW_NAME" placeholder:"NAME"`
 	Schema   string `type:"name" help:"The schema of the tables. Default: unchanged; initially the user's own schema or public." placeholder:"NAME"`
 	OnError  string `enum:"stop,park" default:"stop" help:"When the database refuses an event: stop, or park it in the table quorate.parked and continue."`

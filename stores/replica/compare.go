@@ -136,7 +136,7 @@ func (d *doubts) resolve(p raftnode.Place) bool {
 	d.mu.Unlock()
 	if lasts {
 		s.Log.Error("the store's replicas differ, and no majority has the same; nothing is changed. "+
-			"See docs/verifying.md#replicas-that-differ", "place", p, "error", damage)
+			"See docs/operations/verifying.md#replicas-that-differ", "place", p, "error", damage)
 	}
 	return false
 }

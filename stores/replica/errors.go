@@ -91,7 +91,7 @@ func (s *core) metDamage(err error) *api.Error {
 		s.Examine() // a replica that has moved away may have the event
 		return api.ErrInternal.With("store %s has no other replica than this damaged one (%v); "+
 			"what can still be read is left as it is; run quorate verify %[1]s, and if it stays damaged, "+
-			"see docs/verifying.md#if-no-replica-is-sound", s.Name(), err)
+			"see docs/operations/verifying.md#if-no-replica-is-sound", s.Name(), err)
 	}
 	// Fetching one event from another replica is faster than the full examination.
 	if event, ok := errors.AsType[*fsm.DamagedEvent](err); ok {

@@ -302,7 +302,8 @@ func (s *writer) tooShort(bytes int64) *api.Error {
 		return e
 	}
 	return api.ErrStoreFull.With("%s; nothing was written; free space on the full disk: delete events or stores, or "+
-		"enlarge it (see docs/failures.md#a-full-disk); store %s then continues automatically", description, s.Name())
+		"enlarge it (see docs/operations/failures.md#a-full-disk); store %s then continues automatically",
+		description, s.Name())
 }
 
 // judgeDisks applies judge to the disks of the store's voters, and describes one that is short.

@@ -235,7 +235,8 @@ func (e *examiner) failed(began time.Time, damage, hindrance error) {
 	e.mu.Unlock()
 	if report {
 		e.store.Log.Error("a replica is damaged and cannot be replaced; "+
-			"it stays open, and its state is sent to no other node. See docs/verifying.md#if-no-replica-is-sound",
+			"it stays open, and its state is sent to no other node. "+
+			"See docs/operations/verifying.md#if-no-replica-is-sound",
 			"error", damage, "why", hindrance)
 	}
 }

@@ -105,7 +105,7 @@ func add(r *configsvc.Roster, name string, self Hello, heard map[string]seen) *a
 	}
 	if len(r.Nodes) >= api.MaxNodes {
 		return api.ErrBadRequest.With("the cluster has %d nodes, which is the limit; "+
-			"docs/sizing.md says when to run a second cluster", len(r.Nodes))
+			"docs/operations/sizing.md says when to run a second cluster", len(r.Nodes))
 	}
 	fresh, err := blank(name, r, self, heard)
 	if err != nil {

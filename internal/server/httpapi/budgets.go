@@ -8,7 +8,7 @@ import (
 	"github.com/quorate/quorate/internal/base/budget"
 )
 
-// Limits of a node with plenty of descriptors and memory. docs/limits.md lists them.
+// Limits of a node with plenty of descriptors and memory. docs/reference/limits.md lists them.
 const (
 	maxStreams    = 24_000
 	maxRequests   = 8_000

@@ -46,7 +46,7 @@ var security = []object{{"token": []string{}}, {"basic": []string{}}, {}}
 const introduction = "Quorate is an event store. Each path is a NATS subject without its prefix. " +
 	"A reply leaves out most optional fields whose value is 0, false or empty, and an empty list may be null. " +
 	"A name at the end of a path may be sent in the parameter `name` instead, which no proxy rewrites. " +
-	"In Quorate's manual, subjects.md describes the requests in full, and docs/http.md the HTTP API."
+	"In Quorate's manual, subjects.md describes the requests in full, and docs/guides/http.md the HTTP API."
 
 // describe builds the OpenAPI document.
 func describe(t *testing.T) object {

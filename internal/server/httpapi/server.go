@@ -19,7 +19,7 @@ import (
 	"github.com/quorate/quorate/internal/base/watch"
 )
 
-// Limits of the listener. docs/limits.md lists them.
+// Limits of the listener. docs/reference/limits.md lists them.
 const (
 	maxHeaderBytes = 16 << 10
 	maxHeaders     = 200 // each takes far more memory than its bytes

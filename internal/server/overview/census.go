@@ -165,7 +165,7 @@ func (s *Service) NoMajority(store string) (why string, lost bool) {
 
 // LostAdvice explains what to do about stores that cannot get a majority back.
 const LostAdvice = "quorate recover continues with any copy that is left, and only without one restore a backup: " +
-	"see docs/recovering.md#stores-that-are-lost"
+	"see docs/operations/recovering.md#stores-that-are-lost"
 
 // Impact lists the stores that a change of the cluster's nodes would affect. The lists are in name order.
 type Impact struct {

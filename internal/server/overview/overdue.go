@@ -26,7 +26,7 @@ func (s *Situation) backups(add adder, measured func(*Problem, float64)) {
 	}
 	if len(late) > 0 {
 		text := fmt.Sprintf("store %s has had no good backup of its changes since %s UTC, "+
-			"and one is expected every %s: check the backup job; see docs/backup.md#know-when-it-fails",
+			"and one is expected every %s: check the backup job; see docs/operations/backup.md#know-when-it-fails",
 			worst.Store, worst.Since.UTC().Format(time.DateTime), worst.Every())
 		measured(add(api.AlertBackup, "", late, text, ""), worst.Intervals(s.Now))
 	}

@@ -151,7 +151,8 @@ func (s *Situation) down(add adder) {
 				"If its disk is lost, start it with an empty one, and then:"
 		case !isMajority(s.votersUp(), len(Voters(s.Nodes))):
 			text, run = "this node and most others are down: start them again, in any order. Stores without a "+
-				"majority of their replicas take no writes. If the disks are lost, see docs/recovering.md", ""
+				"majority of their replicas take no writes. If the disks are lost, "+
+				"see docs/operations/recovering.md", ""
 		}
 		p := add(api.AlertNodeLost, n.Name, nil, text, run)
 		p.Since, p.Details = n.Seen, []Detail{{n.Name, n.Note, n.Seen}}
@@ -198,7 +199,7 @@ func (s *Situation) leaderless(add adder) {
 	}
 	if len(names)+count > 0 {
 		text := "no writes are accepted there until a majority of the replicas is up and sound: " +
-			"start the nodes that are down; if none is, see docs/recovering.md"
+			"start the nodes that are down; if none is, see docs/operations/recovering.md"
 		if lost := s.lost(); len(lost) >= len(names)+count {
 			text = "too many of their replicas are lost for good: " + LostAdvice
 		} else if len(lost) > 0 {
@@ -234,14 +235,15 @@ func (s *Situation) reported(add adder, measured func(*Problem, float64)) {
 		if f.Full {
 			add(api.AlertFull, name, nil, "its data disk is below its reserve. Stores refuse appends once most "+
 				"of their disks are; deletes and truncations work while the reserve lasts. Enlarge it, or free space: "+
-				"see docs/failures.md#a-full-disk", "")
+				"see docs/operations/failures.md#a-full-disk", "")
 		}
 		if damaged := slices.Concat(f.Damaged, f.DamagedAlone); len(damaged) > 0 {
 			text, run := "replicas there are damaged, and not repaired yet. Other nodes serve them meanwhile. "+
 				"To see what prevents the repair, run this on that machine:", "quorate health"
 			if len(f.DamagedAlone) > 0 {
 				text, run = "replicas there are damaged, and "+Some(f.DamagedAlone)+
-					" cannot be repaired for lack of another one: see docs/verifying.md#if-no-replica-is-sound", ""
+					" cannot be repaired for lack of another one: "+
+					"see docs/operations/verifying.md#if-no-replica-is-sound", ""
 			}
 			add(api.AlertDamaged, name, damaged, text, run).Details = s.reasons(damaged)
 		}
@@ -253,18 +255,19 @@ func (s *Situation) reported(add adder, measured func(*Problem, float64)) {
 		}
 		if used := f.used(); f.Total > 0 && used >= s.Limits[api.AlertDisk] {
 			measured(add(api.AlertDisk, name, nil, fmt.Sprintf("its data disk is %.0f %% full; "+
-				"enlarge it, or free space: see docs/failures.md#a-full-disk", used), ""), used)
+				"enlarge it, or free space: see docs/operations/failures.md#a-full-disk", used), ""), used)
 		}
 		if c, left := f.nextEnd(s.Now); left.Seconds() < s.Limits[api.AlertCertificate] {
 			measured(add(api.AlertCertificate, name, nil,
-				fmt.Sprintf("its certificate %s ends at %s, and is refused from then on: renew it, see docs/tls.md",
+				fmt.Sprintf("its certificate %s ends at %s, and is refused from then on: renew it, "+
+					"see docs/operations/tls.md",
 					c.Name, c.Until.UTC().Format(time.DateTime)), ""), left.Seconds())
 		}
 	}
 	slices.Sort(differing)
 	if len(differing) > 0 {
 		add(api.AlertDiffering, "", slices.Compact(differing), "no majority of their replicas agrees, "+
-			"or none is sound: stop writing to them, and see docs/verifying.md#replicas-that-differ", "")
+			"or none is sound: stop writing to them, and see docs/operations/verifying.md#replicas-that-differ", "")
 	}
 }
 
@@ -296,8 +299,8 @@ func (s *Situation) own(add adder) {
 			"").Details = s.reasons(o.Closed)
 	}
 	if o.Exposed {
-		add(exposed, s.Self, nil, "clients need no user. docs/users.md explains how to create users and require them. "+
-			"If this is intended, start the nodes with --insecure", "")
+		add(exposed, s.Self, nil, "clients need no user. docs/operations/users.md explains how to create users "+
+			"and require them. If this is intended, start the nodes with --insecure", "")
 	}
 	for _, n := range s.Nodes {
 		if n.Copying > n.Lost {
@@ -401,7 +404,7 @@ func (s *Situation) zones(add adder) {
 	for _, risk := range s.Watched.Risks {
 		if slices.ContainsFunc(Voters(s.Nodes), func(n api.NodeInfo) bool { return n.Zone != risk.Zone }) {
 			text := risk.Text() + ". Each zone must have fewer than half of the nodes, and of each store's replicas; " +
-				"docs/zones.md lists the causes. To see what moving replicas can change:"
+				"docs/operations/zones.md lists the causes. To see what moving replicas can change:"
 			add(api.AlertZone, "zone "+risk.Zone, nil, text,
 				"quorate cluster balance --plan").Value = float64(risk.Stores)
 		}

@@ -289,7 +289,8 @@ func (d *decider) count() error {
 		d.Recovery.NextID = d.Position + 1
 	case len(d.Changes) == 0 && len(d.Gone) > 0 && (grows || d.known.Count == 0):
 		return fmt.Errorf("nothing can be recovered: no disk that is left has a copy of %s. "+
-			"The other stores have their majorities: start the nodes, and see docs/recovering.md#stores-that-are-lost",
+			"The other stores have their majorities: start the nodes, "+
+			"and see docs/operations/recovering.md#stores-that-are-lost",
 			strings.Join(d.Gone, ", "))
 	case len(d.Changes) == 0 && (grows || d.known.Count == 0):
 		return fmt.Errorf("%w that could be recovered: every store that is left has its majority; start the nodes",

@@ -84,7 +84,7 @@ func (s *session) row(buffer []byte, store string, e *api.Event) []byte {
 	if changed && e.Position > s.warnedOf[store] && len(s.warnedOf) < mostWarnings {
 		s.warnedOf[store] = e.Position
 		s.Monitor.Log.Warn("an event has a value that jsonb cannot hold, and the view gets a substitute; "+
-			"see docs/views.md", "position", e.Position, "of", store)
+			"see docs/guides/views.md", "position", e.Position, "of", store)
 	}
 	return buffer
 }

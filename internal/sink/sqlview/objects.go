@@ -122,7 +122,7 @@ func (r *record) checkDependents(ctx context.Context, db *conn) error {
 
 func (r *record) errAttached(what string) error {
 	return fmt.Errorf("the tables of view %s stay as they are, since this depends on them and is not in its file: %s; "+
-		"drop that first. docs/rebuilding.md lists what a rebuild can keep, and for which owner", r.Name, what)
+		"drop that first. docs/guides/rebuilding.md lists what a rebuild can keep, and for which owner", r.Name, what)
 }
 
 // checkOwner fails if the view's tables belong to another user, who would have no rights to the new tables.

@@ -105,7 +105,7 @@ delete from a;
 }
 
 func TestFilesOfTheManualStayInTheirStore(t *testing.T) {
-	for _, page := range []string{"pattern-views.md", "tenants.md"} {
+	for _, page := range []string{"guides/pattern-views.md", "guides/tenants.md"} {
 		text, err := os.ReadFile("../../../docs/" + page)
 		if err != nil {
 			t.Fatal(err)

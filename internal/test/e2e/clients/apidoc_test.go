@@ -13,8 +13,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-func TestTheHTTPPage(t *testing.T)   { pastePage(t, "http.md") }
-func TestTheTokensPage(t *testing.T) { pastePage(t, "tokens.md") }
+func TestTheHTTPPage(t *testing.T)   { pastePage(t, "guides/http.md") }
+func TestTheTokensPage(t *testing.T) { pastePage(t, "guides/tokens.md") }
 
 // pastePage pastes the commands of a page into a shell, and expects the output that the page shows. In that
 // output, … stands for any text.

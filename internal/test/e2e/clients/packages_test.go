@@ -64,6 +64,12 @@ func npmPackage(p installed) {
 	p.prints("node example.mjs; node kit.mjs", "0 OrderPlaced 12\nmail for order-1\n1\n")
 	p.prints("node checks.mjs", "ok\n")
 	p.prints("tsc --strict --noEmit --target es2022 --module node16 typed.mts types.mts required.cts", "")
+
+	p.readme = e2e.ManualPage(p.T, "../README.md")
+	p.examples("ts", "readme.mts")
+	p.prints(`tsc --strict --target es2022 --module node16 readme.mts
+		sed "s|http://127.0.0.1:5222|$QUORATE_API|; s|e.type);|& if (e.stream == 'order-44') break;|" readme.mjs >run.mjs
+		node run.mjs | tail -1 | cut -d' ' -f2-`, "order-44 OrderPlaced\n")
 }
 
 func wheel(p installed) {

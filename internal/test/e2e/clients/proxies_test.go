@@ -22,8 +22,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// startProxy runs the program with its recipe in docs/proxies.md, and returns a caller of it that speaks HTTP/2.
-// changes are pairs of old and new text.
+// startProxy runs the program with its recipe in docs/operations/proxies.md, and returns a caller of it that speaks
+// HTTP/2. changes are pairs of old and new text.
 func startProxy(t *testing.T, c *testcluster.Cluster, program string, changes ...string) e2e.Caller {
 	if _, err := os.Stat("/usr/sbin/" + program); err != nil {
 		t.Skipf("NOT RUN: there is no %s; make e2e installs it, as root on Debian", program)
@@ -47,7 +47,7 @@ func startProxy(t *testing.T, c *testcluster.Cluster, program string, changes ..
 		changes = append(changes, shown+" ", at+" ", shown, at+" port "+n.HTTP[strings.LastIndex(n.HTTP, ":")+1:])
 	}
 	recipe := regexp.MustCompile("(?s)```" + program + "\n(.*?)```").
-		FindStringSubmatch(read("../../../../docs/proxies.md"))
+		FindStringSubmatch(read("../../../../docs/operations/proxies.md"))
 	recipe[1] = strings.NewReplacer(changes...).Replace(recipe[1])
 	args := []string{"-db", "-f", write("haproxy.cfg", recipe[1])}
 	if program == "nginx" {
@@ -145,7 +145,7 @@ func TestANameSurvivesAProxyThatRewritesPaths(t *testing.T) {
 
 func TestProxiesInFrontOfNodesWithTLS(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../../../../docs/proxies.md")
+	page, err := os.ReadFile("../../../../docs/operations/proxies.md")
 	e2e.Succeeds(t)(nil, err)
 	authority := e2e.NewAuthority(t, "nodes")
 	cert, key := authority.Issue(t, "quorate.internal")

@@ -105,7 +105,7 @@ func TestRecipeForEncryption(t *testing.T) {
 	c := testcluster.Start(t, 1)
 	sh := e2e.NewReaderShell(t, "NATS_URL="+c.Nodes[0].URL())
 	sh.Paste(`quorate store create s; seq 10001 | sed 's/.*/{"stream":"s","type":"T"}/' | quorate import s -`)
-	sh.PasteSaying(e2e.Recipe(t, "continuous-backup.md", "encrypted"), "1 of 1 store, with 10001 events")
+	sh.PasteSaying(e2e.Recipe(t, "operations/continuous-backup.md", "encrypted"), "1 of 1 store, with 10001 events")
 	sh.PasteSaying(`! quorate restore --all sealed --check; ! quorate restore x sealed/s; ! quorate backup --all sealed
 		age -d -i backup.key sealed/s/*.age | quorate restore s - --check
 		rm -r sealed/_log.packs; ! quorate restore --all sealed --check`,

@@ -137,7 +137,7 @@ func lastBackup(t *testing.T, cl *client.Client, store string) time.Time {
 func TestRecipesForSchedules(t *testing.T) {
 	t.Parallel()
 	e2e.Needs(t, "rclone")
-	const page = "backup.md"
+	const page = "operations/backup.md"
 	c := testcluster.Start(t, 1)
 	cl, sh := c.Client(), e2e.NewReaderShell(t, "NATS_URL="+c.Nodes[0].URL(), "REMOTE="+t.TempDir())
 	sh.Paste("quorate store create parcels; quorate append parcels p T 1\n" + e2e.Recipe(t, page, "objects"))

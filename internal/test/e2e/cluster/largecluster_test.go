@@ -290,7 +290,7 @@ func countMessages(t *testing.T, nodes int) (idle, wake, failover chatter) {
 	return quiet.per(countedFor.Seconds()), woken.minus(quiet).per(countedStores), failover
 }
 
-// TestMessagesBetweenNodes logs the table of docs/sizing.md. The messages of an idle cluster and of a
+// TestMessagesBetweenNodes logs the table of docs/operations/sizing.md. The messages of an idle cluster and of a
 // failover grow with the number of pairs of nodes, and those of a wake with the number of nodes. A hello
 // message lists all nodes, so the bytes per pair grow too. The test's bounds are about one and a half times
 // the measured counts.

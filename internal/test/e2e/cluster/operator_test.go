@@ -61,7 +61,7 @@ func (o *operator) removeAll() (givenUp []string) {
 	return givenUp
 }
 
-// recover follows docs/recovering.md.
+// recover follows docs/operations/recovering.md.
 func (o *operator) recover(flags ...string) {
 	o.T.Helper()
 	args := append([]string{"recover", "--accept-loss"}, flags...)

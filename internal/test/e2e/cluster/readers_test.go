@@ -223,7 +223,7 @@ func TestAnOldReleaseRefusesAReadersData(t *testing.T) {
 }
 
 // TestAReaderOutlivesDisks: the reader misses more than the log keeps, loses its disk, and then is the only
-// node left. Everything works as docs/readers.md says.
+// node left. Everything works as docs/operations/readers.md says.
 func TestAReaderOutlivesDisks(t *testing.T) {
 	e2e.Virtual(t, e2e.AloneInSoak, func(t *testing.T) {
 		r := addReader(t, testcluster.Start(t, 3), testcluster.Place{})

@@ -17,7 +17,7 @@ import (
 // compat is set under make compat, which allows time for long upgrade tests.
 var compat = os.Getenv("QUORATE_COMPAT") != ""
 
-// roll restarts one node after the other under traffic, each with the binary, as docs/upgrading.md says.
+// roll restarts one node after the other under traffic, each with the binary, as docs/operations/upgrading.md says.
 func roll(t *testing.T, c *testcluster.Cluster, tr *traffic, binary, what string) {
 	t.Helper()
 	c.Use(binary)

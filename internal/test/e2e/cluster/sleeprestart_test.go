@@ -67,7 +67,7 @@ func (s *sleepers) awaitCopy(n *testcluster.Node, store string, position uint64)
 }
 
 // TestSleepRollingRestart: no request fails in a rolling restart while stores wake and sleep. The client of
-// the node that stops waits for its answers, as docs/upgrading.md asks. The other clients do not wait.
+// the node that stops waits for its answers, as docs/operations/upgrading.md asks. The other clients do not wait.
 func TestSleepRollingRestart(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 3, e2e.SleepSoon...))

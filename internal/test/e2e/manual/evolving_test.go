@@ -27,8 +27,8 @@ datamodel-codegen --input events.json --input-file-type jsonschema --output even
 `: "events.py",
 }
 
-// TestEvolvingEvents follows docs/evolving.md in an empty folder, and then checks what its text promises. The ports
-// and the database differ from the page, and the generators' saved output replaces their commands.
+// TestEvolvingEvents follows docs/guides/evolving.md in an empty folder, and then checks what its text promises.
+// The ports and the database differ from the page, and the generators' saved output replaces their commands.
 func TestEvolvingEvents(t *testing.T) {
 	t.Parallel()
 	e2e.Needs(t, "psql", "npm", "tsc", "mypy")
@@ -43,7 +43,7 @@ func TestEvolvingEvents(t *testing.T) {
 		echo '{"type":"module"}' >package.json; npm install ./quorate-*.tgz`)
 	r.run("quorate dev\n")
 	r.run(". dev-data/env\n")
-	r.followEvolving(strings.ReplaceAll(e2e.ManualPage(t, "evolving.md"),
+	r.followEvolving(strings.ReplaceAll(e2e.ManualPage(t, "guides/evolving.md"),
 		"postgres://localhost/shop", testcluster.StartPostgres(t).URL))
 
 	// The types fit the clients and the stored events.

@@ -17,12 +17,12 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestHubDocument starts a hub with the configuration that docs/hub.md shows, and pastes the page's
+// TestHubDocument starts a hub with the configuration that docs/operations/hub.md shows, and pastes the page's
 // commands into a shell.
 func TestHubDocument(t *testing.T) {
 	t.Parallel()
 	cli := e2e.NATSCLI(t)
-	raw, err := os.ReadFile("../../../../docs/hub.md")
+	raw, err := os.ReadFile("../../../../docs/operations/hub.md")
 	if err != nil {
 		t.Fatal(err)
 	}

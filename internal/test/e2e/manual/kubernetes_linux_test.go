@@ -24,7 +24,7 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestKubernetes does what docs/kubernetes.md says, while a program writes. The upgrade begins while the
+// TestKubernetes does what docs/operations/kubernetes.md says, while a program writes. The upgrade begins while the
 // first pod is down. Under make soak, the first image contains the last release.
 func TestKubernetes(t *testing.T) {
 	const first, next = "registry.example/quorate:1", "registry.example/quorate:2"
@@ -99,7 +99,7 @@ type kubeOperator struct {
 }
 
 func (k *kubeOperator) follow(part string) {
-	page, err := os.ReadFile("../../../../docs/kubernetes.md")
+	page, err := os.ReadFile("../../../../docs/operations/kubernetes.md")
 	k.check(err)
 	blocks := regexp.MustCompile("(?s)<!-- kubernetes: "+part+" -->\n```sh\n(.*?)\n```").
 		FindAllStringSubmatch(string(page), -1)

@@ -18,13 +18,13 @@ import (
 	"github.com/quorate/quorate/internal/test/testports"
 )
 
-// TestTutorial follows docs/tutorial.md word for word, in an empty folder. Of the page's two ways to get
+// TestTutorial follows docs/start/tutorial.md word for word, in an empty folder. Of the page's two ways to get
 // Quorate's packages, it uses the clone. Only the ports differ from the page.
 func TestTutorial(t *testing.T) {
 	t.Parallel()
 	e2e.Needs(t, "curl")
 	r := newTutorialReader(t)
-	page := strings.ReplaceAll(e2e.ManualPage(t, "tutorial.md"), tutorialAddress, r.address)
+	page := strings.ReplaceAll(e2e.ManualPage(t, "start/tutorial.md"), tutorialAddress, r.address)
 	steps := tutorialStep.FindAllStringSubmatch(page, -1)
 	if fences := strings.Count(page, "\n```"); fences != 2*len(steps) {
 		t.Fatalf("the page has %d fences, and %d steps were found", fences, len(steps))

@@ -23,7 +23,7 @@ func TestTutorialsOfTheClients(t *testing.T) {
 		t.Run(language, func(t *testing.T) {
 			t.Parallel()
 			e2e.Needs(t, "curl", "psql", "npm", "tsc", "chromium")
-			page := e2e.ManualPage(t, "tutorial-"+language+".md")
+			page := e2e.ManualPage(t, "start/tutorial-"+language+".md")
 			checkLength(t, page)
 			port := fmt.Sprint(testcluster.FreePorts(t, 1)[0])
 			offset := testports.FreeOffset(t, 4222, 4223, 4224, 5222, 5223, 5224, 6222, 6223, 6224,

@@ -13,14 +13,14 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestUsersFromNothing pastes the commands of docs/users.md into a shell.
+// TestUsersFromNothing pastes the commands of docs/operations/users.md into a shell.
 func TestUsersFromNothing(t *testing.T) {
 	t.Parallel()
 	paste(t, "users", "user mailer is consumer of orders", "OrderPlaced",
 		"shop, writer of orders", "msg=audit user=admin")
 }
 
-// TestTLSFromNothing pastes the commands of docs/tls.md into a shell.
+// TestTLSFromNothing pastes the commands of docs/operations/tls.md into a shell.
 func TestTLSFromNothing(t *testing.T) {
 	t.Parallel()
 	paste(t, "tls", "user shop is writer of orders", "OrderPlaced", "msg=audit user=admin")
@@ -31,7 +31,7 @@ func TestTLSFromNothing(t *testing.T) {
 // were taken.
 func paste(t *testing.T, page string, wanted ...string) {
 	t.Helper()
-	raw, err := os.ReadFile("../../../../docs/" + page + ".md")
+	raw, err := os.ReadFile("../../../../docs/operations/" + page + ".md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -43,7 +43,7 @@ func TestRecipesForPostgres(t *testing.T) {
 			for _, statements := range []string{sql.first, sql.later} {
 				sh.Paste(fmt.Sprintf("psql $DATABASE_URL -v ON_ERROR_STOP=1 -v stream=%s -v time=%s -v "+
 					"data='%s' <<'END'\n%s\nEND", stream, when, awkward, statements))
-				sh.Paste(e2e.Recipe(t, "importing.md", name))
+				sh.Paste(e2e.Recipe(t, "guides/importing.md", name))
 			}
 			first := e2e.WantStored(t, c.Client().Store("shop"), stream+" placed "+awkward,
 				stream+" paid [1,2]", stream+" shipped {}")[0]
@@ -105,7 +105,7 @@ func TestRecipeForJetStream(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		sh.Paste(e2e.Recipe(t, "importing.md", "jetstream"))
+		sh.Paste(e2e.Recipe(t, "guides/importing.md", "jetstream"))
 	}
 	first := e2e.WantStored(t, c.Client().Store("shop"), "orders.1 Placed "+awkward,
 		"orders.2 Scanned \x89\x00", "orders.1 Message ")[0]
@@ -123,7 +123,8 @@ func TestRecipeForJetStream(t *testing.T) {
 func TestRecipeForCloudEvents(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, 1)
-	sh, commands := e2e.NewReaderShell(t, "NATS_URL="+c.Nodes[0].URL()), e2e.Recipe(t, "importing.md", "cloudevents")
+	sh := e2e.NewReaderShell(t, "NATS_URL="+c.Nodes[0].URL())
+	commands := e2e.Recipe(t, "guides/importing.md", "cloudevents")
 	sh.Paste("for store in shop tills all; do quorate store create $store; done")
 	first := strings.Split(commands, "\n")[1] // appended by hand, so the import must recognize it as a duplicate
 	if reply, err := c.Connect().Request("es.shop.write.append.order-1", []byte(first),
@@ -144,7 +145,7 @@ func TestRecipeForReactions(t *testing.T) {
 	t.Parallel()
 	e2e.Needs(t, "jq")
 	c := testcluster.Start(t, 1)
-	out := e2e.NewReaderShell(t, "NATS_URL="+c.Nodes[0].URL()).Paste(e2e.Recipe(t, "retries.md", "reaction"))
+	out := e2e.NewReaderShell(t, "NATS_URL="+c.Nodes[0].URL()).Paste(e2e.Recipe(t, "start/retries.md", "reaction"))
 	events := e2e.WantStored(t, c.Client().Store("billing"), `order-1 OrderPaid {"total":12}`,
 		`invoices InvoiceIssued {"total":12}`)
 	if events[1].ID != "invoice/"+events[0].ID || !strings.Contains(out, "already") {
@@ -158,7 +159,7 @@ func TestRecipeForBackups(t *testing.T) {
 	c := testcluster.Start(t, 1)
 	sh := e2e.NewReaderShell(t, "NATS_URL="+c.Nodes[0].URL())
 	sh.Paste("quorate store create books; quorate append books order-1 Placed '" + awkward + "'")
-	sh.Paste(e2e.Recipe(t, "backup.md", "pipe"))
+	sh.Paste(e2e.Recipe(t, "operations/backup.md", "pipe"))
 	e2e.WantStored(t, c.Client().Store("books-piped"), "order-1 Placed "+awkward)
 	sh.Paste("quorate backup books whole; ! head -c $(($(wc -c < whole) - 20)) whole | quorate restore books - --check")
 }

@@ -13,9 +13,9 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestTheTenantsPage follows docs/tenants.md, with its program.
+// TestTheTenantsPage follows docs/guides/tenants.md, with its program.
 func TestTheTenantsPage(t *testing.T) {
-	const page, build = "tenants.md", "go build -o tenants ./examples/tenants\n"
+	const page, build = "guides/tenants.md", "go build -o tenants ./examples/tenants\n"
 	program := filepath.Join(t.TempDir(), "tenants")
 	if out, err := testcluster.GoBuild("-o", program, "github.com/quorate/quorate/examples/tenants").
 		CombinedOutput(); err != nil {

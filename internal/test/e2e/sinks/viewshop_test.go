@@ -15,6 +15,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/test/e2e"
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
@@ -52,13 +53,11 @@ func (s *viewShop) must(err error) {
 }
 
 // manualSQL is the first view of the manual.
-func (s *viewShop) manualSQL() string { return s.sqlOf("views.md") }
+func (s *viewShop) manualSQL() string { return s.sqlOf("guides/views.md") }
 
 // sqlOf returns the first SQL on a page of the manual.
 func (s *viewShop) sqlOf(name string) string {
-	page, err := os.ReadFile("../../../../docs/" + name)
-	s.must(err)
-	return regexp.MustCompile("(?s)```sql\n(.*?)```").FindStringSubmatch(string(page))[1]
+	return regexp.MustCompile("(?s)```sql\n(.*?)```").FindStringSubmatch(e2e.ManualPage(s.T, name))[1]
 }
 
 func (s *viewShop) file(name, sql string) string {

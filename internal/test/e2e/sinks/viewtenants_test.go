@@ -211,7 +211,7 @@ func billingGoesByTaken(s *viewShop) {
 	_, err := s.tenant(1).store.AppendSeveral(s.Context(),
 		[]api.NewEvent{{Stream: "a", Type: "A", Time: new(time.Date(2019, 5, 1, 0, 0, 0, 0, time.UTC))}})
 	s.must(err)
-	s.tenants().view("rebuild", s.file("billing", s.sqlOf("tenants.md"))).Ends(0)
+	s.tenants().view("rebuild", s.file("billing", s.sqlOf("guides/tenants.md"))).Ends(0)
 	s.has("select month > '2020-01-01' from billing", "t")
 }
 
