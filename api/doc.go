@@ -11,4 +11,4 @@ package api
 const ServiceName = "quorate"
 
 // Version is the semantic version of the release that this source belongs to.
-const Version = "0.5.0-dev"
+const Version = "0.5.0"
