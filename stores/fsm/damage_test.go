@@ -325,13 +325,21 @@ func TestFlippedBytesBesideTheEvents(t *testing.T) {
 	want := outcome(f.Apply(retry))
 	flips, errs := 0, 0
 	for _, p := range places {
-		for i := 0; i < p.size; i += 1 + p.size/40 {
+		first := 0
+		if bytes.Equal(p.bucket, runs.BucketBlocks) {
+			first = -len(p.key) // the bytes of the key come first
+		}
+		for i := first; i < p.size; i += 1 + min(max(i, 0), p.size/40) {
 			f := build()
 			var fatal error
 			f.cfg.OnFatal = func(err error) { fatal = err }
 			if err := f.db.Update(func(tx *bolt.Tx) error {
 				b := tx.Bucket(p.bucket)
 				v := bytes.Clone(b.Get(p.key))
+				if key := bytes.Clone(p.key); i < 0 {
+					key[i-first] ^= 1 << (-i % 8)
+					return errors.Join(b.Delete(p.key), b.Put(key, v))
+				}
 				v[i] ^= 1 << (i % 8)
 				return b.Put(p.key, v)
 			}); err != nil {

@@ -284,7 +284,7 @@ func TestAConnectedFollowerIsWarned(t *testing.T) {
 // TestRequiringUsersIsReverted: the node has started without users.
 func TestRequiringUsersIsReverted(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
-		_, at := startAPI(t, 1)
+		c, at := startAPI(t, 1)
 		const token = "a-token-of-the-boss"
 		put := fmt.Sprintf(`{"tokens":["%x"],"grants":[{"role":"cluster-admin"}]}`, sha256.Sum256([]byte(token)))
 		at.Gets(200, "config.write.user_put.boss", put)
@@ -292,6 +292,9 @@ func TestRequiringUsersIsReverted(t *testing.T) {
 		at.Gets(401, "orders.read.info", "")
 		at.As(token).Gets(200, "config.write.auth", `{"required":false}`)
 		at.Gets(200, "orders.read.info", "")
+		if !strings.Contains(e2e.MetricsOf(t, c.Nodes[0]), "\nquorate_auth_required 0\n") {
+			t.Error("the metrics still say that users are required")
+		}
 		if a := at.With("Idempotency-Key: k").Gets(200, "config.write.user_delete.boss", "{}"); a.Warning != "" {
 			t.Errorf("a key that is used gets the warning %q", a.Warning)
 		}

@@ -97,6 +97,8 @@ func TestPatternFetchAtAnyNode(t *testing.T) {
 		stores := append(s.CreateMany("t", 2, api.StoreOptions{}),
 			s.Create("t-far", api.StoreOptions{Nodes: "n3"}).Name())
 		s.Create("other", api.StoreOptions{})
+		s.Create("t-gone", api.StoreOptions{}) // a new consumer gets no $dropped for it
+		s.Must(s.Cl.EraseStore(e2e.Patiently(t), "t-gone", api.StoreEraseRequest{}))
 		l := roundRobin(s, "t-*")
 		if res := l.ack(l.gets("t-0/1", "t-1/1", "t-far/1")...); res.Done != 3 || len(res.Failed) > 0 {
 			t.Errorf("the acknowledgement: %+v", res)
