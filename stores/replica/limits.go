@@ -125,8 +125,8 @@ func (s *writer) tooFull(l *api.Limits) *api.Error {
 	case n < l.MaxBytes:
 		return nil
 	case s.batcher.busy(): // an earlier attempt of this append may be in flight
-		e := api.ErrRateLimited.With("store %s has %d bytes, its limit max_bytes is %d, and appends are under way; "+
-			"nothing was written; ask again to learn whether it is full", s.Name(), n, l.MaxBytes)
+		e := api.ErrRateLimited.With("store %s is at its limit max_bytes, and appends are under way; "+
+			"nothing was written; ask again to learn whether it is full", s.Name())
 		e.RetryAfterMS = 10
 		return e
 	}
