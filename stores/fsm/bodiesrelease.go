@@ -1,53 +1,14 @@
 package fsm
 
 import (
-	"errors"
 	"fmt"
 
 	"github.com/klauspost/compress/s2"
 	bolt "go.etcd.io/bbolt"
-
-	"github.com/quorate/quorate/internal/base/boltfile"
 )
 
 // An erasure is proved by turning bodies into zeroes. Damage to a key or to the head of a piece can put a body's bytes
 // where that would miss them, so this file releases no body without evidence that all of it was reached.
-
-// errLeftAlone means that a transaction was given up because of damage, and the file is unchanged.
-var errLeftAlone = fmt.Errorf("%w", ErrDamaged)
-
-// checkPagesOf refuses to replace records in malformed pages, whose other values could keep a copy. flushing is held.
-func (f *FSM) checkPagesOf(cuts []cut) error {
-	err := within(f.db, false, func(tx *bolt.Tx) error {
-		pages, err := boltfile.PagesOf(tx)
-		if err != nil {
-			return err
-		}
-		events := tx.Bucket(bucketEvents)
-		var positions, blocks [][]byte
-		for _, c := range cuts {
-			positions = append(positions, u64(c.position))
-		}
-		if err := pages.CheckNear(events, positions); err != nil {
-			return err
-		}
-		for _, key := range positions {
-			if ref, ok := referenceOf(parseU64(key), events.Get(key)); ok {
-				for n := ref.offset / blockSize; n*blockSize < ref.offset+ref.length; n++ {
-					blocks = append(blocks, u64(n))
-				}
-			}
-		}
-		if blocks == nil {
-			return nil
-		}
-		return pages.CheckNear(tx.Bucket(bucketBodies), blocks)
-	})
-	if errors.Is(err, boltfile.ErrPages) {
-		return fmt.Errorf("%w: %w", errLeftAlone, err)
-	}
-	return err
-}
 
 // releaseBody turns the body that a value of the bucket events refers to into zeroes, if it refers to one.
 func releaseBody(bodies *bolt.Bucket, position uint64, value []byte) error {

@@ -157,6 +157,52 @@ func TestNoErasureIsProvedWhileAMalformedPageCopiesItsData(t *testing.T) {
 	}
 }
 
+// TestNoErasureIsProvedAmongKeysOutOfOrder damages the keys of events, and of the snapshots of other streams.
+func TestNoErasureIsProvedAmongKeysOutOfOrder(t *testing.T) {
+	sound, random := openOnDisk(t, "a"), rand.New(rand.NewPCG(1, 2))
+	var data []byte
+	for i := range 28 {
+		c := cmd(fmt.Sprintf("o%02d-other", i), api.ExpectAny, fmt.Sprint(i))
+		version, text := uint64(0), testevents.RandomText(random, 64)
+		if i >= 10 && i%2 == 0 {
+			c.Stream, version, data = "o13-person", uint64(i-10)/2, append(data, text...)
+		}
+		c.Events[0].Data = text
+		mustApply(t, sound, c)
+		carry(t, sound,
+			&SnapshotChange{Op: SnapshotPut, Stream: c.Stream, Version: version, Time: testTime, Data: text})
+	}
+	succeed(t, sound.Flush())
+	var file bytes.Buffer
+	succeed(t, sound.db.View(func(tx *bolt.Tx) error {
+		_, err := tx.WriteTo(&file)
+		return err
+	}))
+	cfg, proved, refused := sound.cfg, 0, 0
+	cfg.Path, cfg.OnFatal = filepath.Join(t.TempDir(), "state.db"), func(error) {}
+	try := func(key []byte, at int) {
+		for bit := range 7 {
+			flipped := bytes.Clone(key)
+			flipped[at] ^= 1 << bit
+			if isProvedErased(t, cfg, bytes.ReplaceAll(file.Bytes(), key, flipped), "o13-person", data, func(*FSM) {}) {
+				proved++
+			} else {
+				refused++
+			}
+		}
+	}
+	for i := range uint64(28) {
+		if i < 10 || i%2 == 1 {
+			try([]byte(snapshotPrefix(fmt.Sprintf("o%02d-other", i))), 2)
+			record, _ := sound.Item(i + 1)
+			try(append(u64(i+1), record[:4]...), 7)
+		}
+	}
+	if proved == 0 || refused < 100 {
+		t.Errorf("%d erasures were proved, and %d refused", proved, refused)
+	}
+}
+
 func TestHealingAnEventWithABlockOfZeroes(t *testing.T) {
 	for _, wrong := range []int{1, 500} {
 		f, c := openOnDisk(t, "a"), cmd("s", api.ExpectAny, "a")

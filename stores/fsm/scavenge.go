@@ -10,6 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	bolt "go.etcd.io/bbolt"
 	berrors "go.etcd.io/bbolt/errors"
 )
 
@@ -279,7 +280,7 @@ func (f *FSM) replace(cuts []cut, swept map[string]uint64) error {
 	defer f.flushing.Unlock()
 	err := f.failure() // the failure may be a commit with an unknown outcome
 	if err == nil {
-		err = guard(func() error { return f.checkPagesOf(cuts) })
+		err = within(f.db, false, func(tx *bolt.Tx) error { return checkPagesOf(tx, cuts) })
 	}
 	if err == nil {
 		err = guard(func() error { return f.writeStubs(cuts, swept) })

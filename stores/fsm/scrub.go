@@ -179,7 +179,8 @@ func (s *Scrub) Finish(now time.Time) error {
 	return err
 }
 
-// update commits what fn writes to tx. fn reads the flushed state from d. A failure stops the replica.
+// update commits what fn writes to tx. fn reads the flushed state from d. A failure other than errLeftAlone stops
+// the replica.
 func (s *Scrub) update(step string, fn func(d *disk, tx *bolt.Tx) error) error {
 	f := s.f
 	f.sweep.mu.Lock()
@@ -202,7 +203,7 @@ func (s *Scrub) update(step string, fn func(d *disk, tx *bolt.Tx) error) error {
 		return within(f.db, true, func(tx *bolt.Tx) error { return errors.Join(fn(d, tx), f.hook(step)) })
 	})
 	f.cfg.OnApplied()
-	if err != nil {
+	if err != nil && !errors.Is(err, errLeftAlone) {
 		f.fail(err)
 	}
 	return err
@@ -225,6 +226,9 @@ func (s *Scrub) unname() error {
 			if !isAlias(name) {
 				names = append(names, name)
 			}
+		}
+		if err := checkKeysOf(d.tx, names); err != nil {
+			return err
 		}
 		slices.Sort(names)
 		if err := d.runs.Unlist(tx, names); err != nil {

@@ -131,6 +131,7 @@ func (s *Replica) giveBack() (more bool) {
 func (s *Replica) ForScrubbing(wake func()) *scrub.Replica {
 	return &scrub.Replica{
 		Group: s.Group, Machine: s.Machine, Scavenged: &s.scavenged, EndBackups: s.keySets.endBefore, Wake: wake,
+		Examine: s.Examine,
 	}
 }
 

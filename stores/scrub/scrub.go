@@ -37,6 +37,8 @@ type Replica struct {
 	EndBackups func(entry uint64, force bool) bool
 	// Wake wakes the store if it sleeps.
 	Wake func()
+	// Examine has the replica verified, and repaired if it is damaged.
+	Examine func()
 }
 
 // Host is what a Scrubber needs of the node's stores.

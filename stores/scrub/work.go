@@ -115,6 +115,9 @@ func (p *present) scrubState(ctx context.Context) error {
 	for began := time.Now(); time.Since(began) < roundTime && ctx.Err() == nil; {
 		did, err := p.scrub.Step()
 		p.Scavenged.Add(uint64(did.Events))
+		if errors.Is(err, fsm.ErrDamaged) {
+			p.Examine()
+		}
 		if err != nil || !did.More {
 			return err
 		}
