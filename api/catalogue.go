@@ -26,6 +26,8 @@ type CatalogueResponse struct {
 	Settings  CataloguedSettings   `json:"settings"`  // the settings of the cluster
 	Next      uint64               `json:"next"`      // the After of the next request
 	End       bool                 `json:"end"`       // true if there are no further changes at present
+	// Awaited lists the stores that were erased, if they had followers of their own.
+	Awaited []AwaitedFollowers `json:"awaited,omitempty"`
 }
 
 // CataloguedUser is a user with all that is needed to create it again.
@@ -45,6 +47,12 @@ type CataloguedFollower struct {
 type CataloguedSchema struct {
 	Name   string            `json:"name"`             // the schema's name
 	Record *SchemaPutRequest `json:"record,omitempty"` // nil if the schema was deleted
+}
+
+// AwaitedFollowers are the subscriptions and views of an erased store, which the proof of its erasure waits for.
+type AwaitedFollowers struct {
+	Store     string            `json:"store"`     // the store's name
+	Followers map[string]uint64 `json:"followers"` // the last incarnation that each has followed, by its name
 }
 
 // FollowerRecord is what a backup has of the follower of a pattern.
@@ -72,6 +80,8 @@ type ConfigRestoreRequest struct {
 	Ended []EndedStore `json:"ended,omitempty"`
 	// Followers lists up to MaxStoreChanges followers of patterns. Each then owes all erasures of stores.
 	Followers []FollowerRecord `json:"followers,omitempty"`
+	// Awaited lists up to MaxStoreChanges stores. The proofs of their erasures then wait for these followers.
+	Awaited []AwaitedFollowers `json:"awaited,omitempty"`
 }
 
 // EndedStore records that the stores of a name were deleted.
@@ -86,8 +96,9 @@ type EndedStore struct {
 
 // Check reports the first thing that is wrong with the request.
 func (r *ConfigRestoreRequest) Check() *Error {
-	if max(len(r.Ended), len(r.Followers)) > MaxStoreChanges {
-		return ErrTooLarge.With("ended and followers have at most %d entries each; split the request", MaxStoreChanges)
+	if max(len(r.Ended), len(r.Followers), len(r.Awaited)) > MaxStoreChanges {
+		return ErrTooLarge.With("ended, followers and awaited have at most %d entries each; split the request",
+			MaxStoreChanges)
 	}
 	if len(r.Origin) > MaxStoreName {
 		return ErrTooLarge.With("origin has %d bytes; at most %d are allowed", len(r.Origin), MaxStoreName)
@@ -100,6 +111,15 @@ func (r *ConfigRestoreRequest) Check() *Error {
 			e.Erased > 0 && e.ErasedAt.Unix() <= 0 {
 			return ErrBadRequest.With("ended[%d] needs incarnation and time; erased is at most that incarnation, "+
 				"and needs erased_at", i)
+		}
+	}
+	for i, w := range r.Awaited {
+		err := CheckStoreName(w.Store)
+		for name := range w.Followers {
+			err = cmp.Or(err, checkFollower(name))
+		}
+		if err != nil {
+			return err.With("awaited[%d]: %s", i, err.Description)
 		}
 	}
 	for i, f := range r.Followers {

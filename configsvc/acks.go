@@ -127,8 +127,16 @@ func (x *Eraser) Expect(ctx context.Context, store string, incarnation uint64, i
 	if err != nil || len(isView) == 0 {
 		return err
 	}
+	expected := progress{}
+	for name := range isView {
+		expected[name] = incarnation
+	}
+	return x.expect(ctx, store, expected)
+}
+
+func (x *Eraser) expect(ctx context.Context, store string, expected progress) *api.Error {
 	return x.changeAcks(ctx, store, func(a *acks) *api.Error {
-		for name := range isView {
+		for name, incarnation := range expected {
 			_ = a.Expected.raise(Addressed{store, incarnation, name}) // those that fit keep the proof from passing
 		}
 		return nil

@@ -40,12 +40,20 @@ func (x Catalogue) Read(ctx context.Context, r api.CatalogueRequest, bytes int) 
 	}
 	seen := make(map[string]bool)
 	for i, e := range page.Events {
-		if seen[e.Stream] || AboutAStore(e.Stream) {
+		if seen[e.Stream] || AboutAStore(e.Stream) && s.Eraser.Standing(e.Stream).Erasure.Position != e.Position {
 			continue
 		}
 		seen[e.Stream] = true
 		var more api.CatalogueResponse
-		if name, ok := strings.CutPrefix(e.Stream, userStream); ok {
+		if AboutAStore(e.Stream) {
+			a, err := s.Eraser.acks(e.Stream)
+			if err != nil {
+				return nil, err
+			} else if len(a.Expected) == 0 {
+				continue
+			}
+			more.Awaited = []api.AwaitedFollowers{{Store: e.Stream, Followers: a.Expected}}
+		} else if name, ok := strings.CutPrefix(e.Stream, userStream); ok {
 			more.Users = []api.CataloguedUser{{Name: name, Record: users.Named(name).catalogued()}}
 		} else if id, ok := strings.CutPrefix(e.Stream, followerStream); ok {
 			more.Followers = []api.CataloguedFollower{{ID: id, Record: x.follower(id)}}
@@ -61,7 +69,7 @@ func (x Catalogue) Read(ctx context.Context, r api.CatalogueRequest, bytes int) 
 			break
 		}
 		res.Users, res.Followers = append(res.Users, more.Users...), append(res.Followers, more.Followers...)
-		res.Schemas = append(res.Schemas, more.Schemas...)
+		res.Schemas, res.Awaited = append(res.Schemas, more.Schemas...), append(res.Awaited, more.Awaited...)
 	}
 	return res, nil
 }
@@ -104,6 +112,11 @@ func (x Catalogue) Restore(ctx context.Context, r api.ConfigRestoreRequest) (*ap
 			return nil, err
 		}
 	}
+	for _, w := range r.Awaited {
+		if err := x.s.Eraser.expect(ctx, w.Store, w.Followers); err != nil {
+			return nil, err
+		}
+	}
 	for _, f := range r.Followers {
 		if err := x.restoreFollower(ctx, f); err != nil {
 			return nil, err
@@ -114,6 +127,12 @@ func (x Catalogue) Restore(ctx context.Context, r api.ConfigRestoreRequest) (*ap
 
 // originStream has one event if the cluster was restored from a backup. Its data is the id of that backup's cluster.
 const originStream = backupStreams + "origin"
+
+// IsRestored reports whether the cluster was restored from a backup, or that cannot be ruled out.
+func (x Catalogue) IsRestored() bool {
+	version, err := x.s.store.Load().LastVersion(originStream)
+	return version >= 0 || err != nil
+}
 
 // checkOrigin keeps a restore out of a cluster that is in use for something else.
 func (x Catalogue) checkOrigin(ctx context.Context, origin string) *api.Error {
@@ -179,9 +198,9 @@ func (x Catalogue) restoreFollower(ctx context.Context, f api.FollowerRecord) *a
 	old, count := x.s.state.followers[next.id()], len(x.s.state.followers)
 	x.s.mu.Unlock()
 	switch {
-	case old != nil: // it has run during the restore
+	case old != nil: // it has run during the restore, or is from an earlier run
 		next = new(*old)
-		next.From = 0
+		next.From, next.Lost = 0, nil // dated again, so that it counts in the stores that this run has added
 	case count >= api.MaxFollowers:
 		return api.ErrTooLarge.With("the cluster has %d followers of patterns, and no more are possible; "+
 			"retire some with quorate follower delete", count)

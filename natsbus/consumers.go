@@ -208,8 +208,9 @@ func (c *consumer) register(ctx context.Context, f *consumerFetch) *api.Error {
 				row.Position > 0 && (erased.IsZero() || f.records.Eraser.Standing(row.Store).Created.Before(erased))
 		}
 	}
-	// A recovery may have lost the consumer's record, with all its subscriptions.
-	report.Resumes = report.Resumes || !witnesses || f.backend.Load().Directory.Recoveries() > 0
+	// A recovery or a restore may have lost the consumer's record, with all its subscriptions.
+	report.Resumes = report.Resumes || !witnesses || f.backend.Load().Directory.Recoveries() > 0 ||
+		f.records.Catalogue.IsRestored()
 	if err = send(); err == nil {
 		err = f.backend.Load().Config.Catchup(ctx, api.ReadOptions{})
 	}

@@ -116,7 +116,12 @@ func warnOfSource(s *restore.Source, warn func(format string, args ...any)) {
 	case s.Config.Time.IsZero():
 		warn("warning: the backup has no users, settings, schemas or followers of patterns, " +
 			"since it could not read them")
-	case len(s.Outdated) > 0:
+	case s.ConfigIsBehind:
+		warn("warning: the backup could not read users, settings, schemas or followers of patterns after %s; "+
+			"repeat the later changes, and above all remove again the users that were removed",
+			rewind.Stamp(s.Config.Time.Truncate(time.Millisecond)))
+	}
+	if len(s.Outdated) > 0 {
 		warn("warning: users come back as they were at that time, and these were changed or removed later: %s",
 			someOf(s.Outdated))
 	}

@@ -22,6 +22,7 @@ type Config struct {
 	Users     map[string]*api.UserPutRequest
 	Followers map[string]*api.FollowerRecord // by id
 	Schemas   map[string]*api.SchemaPutRequest
+	Awaited   map[string]*api.AwaitedFollowers // by store
 }
 
 // ConfigChange is what has changed in a Config.
@@ -32,6 +33,7 @@ type ConfigChange struct {
 	Users     []api.CataloguedUser     `json:"users,omitempty"`
 	Followers []api.CataloguedFollower `json:"followers,omitempty"`
 	Schemas   []api.CataloguedSchema   `json:"schemas,omitempty"`
+	Awaited   []api.AwaitedFollowers   `json:"awaited,omitempty"`
 }
 
 // Apply makes the change, and reports whether anything differs afterwards.
@@ -39,7 +41,7 @@ func (c *Config) Apply(change *ConfigChange) (differs bool) {
 	old := *c
 	if change.Whole || c.Users == nil {
 		c.Users, c.Followers = make(map[string]*api.UserPutRequest), make(map[string]*api.FollowerRecord)
-		c.Schemas = make(map[string]*api.SchemaPutRequest)
+		c.Schemas, c.Awaited = make(map[string]*api.SchemaPutRequest), make(map[string]*api.AwaitedFollowers)
 	}
 	c.Time, c.Settings = change.Time, change.Settings
 	for _, u := range change.Users {
@@ -51,9 +53,12 @@ func (c *Config) Apply(change *ConfigChange) (differs bool) {
 	for _, s := range change.Schemas {
 		differs = set(c.Schemas, s.Name, s.Record) || differs
 	}
+	for _, w := range change.Awaited {
+		differs = set(c.Awaited, w.Store, &w) || differs
+	}
 	if change.Whole {
 		differs = !reflect.DeepEqual(old.Users, c.Users) || !reflect.DeepEqual(old.Followers, c.Followers) ||
-			!reflect.DeepEqual(old.Schemas, c.Schemas)
+			!reflect.DeepEqual(old.Schemas, c.Schemas) || !reflect.DeepEqual(old.Awaited, c.Awaited)
 	}
 	return differs || !reflect.DeepEqual(old.Settings, c.Settings)
 }
@@ -81,6 +86,9 @@ func (c *Config) Whole() *ConfigChange {
 	}
 	for _, name := range slices.Sorted(maps.Keys(c.Schemas)) {
 		change.Schemas = append(change.Schemas, api.CataloguedSchema{Name: name, Record: c.Schemas[name]})
+	}
+	for _, store := range slices.Sorted(maps.Keys(c.Awaited)) {
+		change.Awaited = append(change.Awaited, *c.Awaited[store])
 	}
 	return change
 }

@@ -72,6 +72,7 @@ func (w *logWriter) addConfig(c *archive.ConfigChange) {
 		c.Whole = w.config.Whole
 		c.Users, c.Followers = append(w.config.Users, c.Users...), append(w.config.Followers, c.Followers...)
 		c.Schemas = append(w.config.Schemas, c.Schemas...)
+		c.Awaited = append(w.config.Awaited, c.Awaited...)
 	}
 	if c != nil {
 		w.config = c

@@ -237,6 +237,20 @@ func (c *Cluster) restoreEnded(ctx context.Context) error {
 			return fmt.Errorf("record the deleted and erased stores: %w", err)
 		}
 	}
+	return c.restoreAwaited(ctx)
+}
+
+// restoreAwaited makes the proofs of erased stores wait for those stores' own followers again.
+func (c *Cluster) restoreAwaited(ctx context.Context) error {
+	for _, store := range slices.Sorted(maps.Keys(c.Source.Config.Awaited)) {
+		if !c.Source.request.wants(store) {
+			continue
+		}
+		r := api.ConfigRestoreRequest{Awaited: []api.AwaitedFollowers{*c.Source.Config.Awaited[store]}}
+		if _, err := within(ctx, c.Timeout, c.Client.RestoreConfig, r); err != nil {
+			return fmt.Errorf("record the followers of the erased store %s: %w", store, err)
+		}
+	}
 	return nil
 }
 

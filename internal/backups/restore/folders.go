@@ -46,7 +46,7 @@ func (s *Source) openFolders(ctx context.Context) error {
 	} else if err != nil {
 		return err
 	} else {
-		s.names = s.Catalogue.ByName()
+		s.names, s.ConfigIsBehind = s.Catalogue.ByName(), s.Config.Time.Before(s.Catalogue.Point)
 	}
 	names := slices.AppendSeq(slices.Collect(maps.Keys(folders)), maps.Keys(s.names))
 	slices.Sort(names)

@@ -90,10 +90,19 @@ func (s *Source) window(
 }
 
 func (s *Source) readConfigs(ctx context.Context, log *archive.Log, start, newest *archive.State) (err error) {
-	if s.Config, err = s.readConfig(ctx, log, start); err != nil || start == newest {
+	s.Config, err = s.readConfig(ctx, log, start)
+	s.ConfigIsBehind = s.Config.Time.Before(start.Point)
+	if err != nil || start == newest {
 		return err
 	}
 	later, err := s.readConfig(ctx, log, newest)
+	// A later follower may have read what the stores had at the point, and later erasures are restored too.
+	followers := map[string]*api.FollowerRecord{}
+	maps.Copy(followers, s.Config.Followers)
+	maps.Copy(followers, later.Followers)
+	if s.Config.Followers = followers; !later.Time.IsZero() {
+		s.Config.Awaited = later.Awaited
+	}
 	for _, name := range slices.Sorted(maps.Keys(s.Config.Users)) {
 		if !later.Time.IsZero() && !reflect.DeepEqual(s.Config.Users[name], later.Users[name]) {
 			s.Outdated = append(s.Outdated, name)

@@ -41,6 +41,8 @@ type Source struct {
 	// Catalogue is the newest. It is nil for a folder that has none.
 	Catalogue *archive.Catalogue
 	Config    archive.Config
+	// ConfigIsBehind is set if the backup could not read the Config as late as the stores.
+	ConfigIsBehind bool
 	// Outdated names the users that were changed or removed after the point.
 	Outdated []string
 	Stores   []*Store // those that were written last come first

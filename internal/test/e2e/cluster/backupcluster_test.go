@@ -31,9 +31,14 @@ func TestAFolderRestoresACluster(t *testing.T) {
 		quorate backup --all log --keep-for 1d --expect-every 1h
 		! quorate --creds some.creds backup --all log; quorate auth remove some; quorate store erased t-erased`,
 		"may back up only t-*", "The continuous backup to ")
+	const usersBehind = "could not read users, settings"
+	if out := sh.Paste("quorate restore --all dir --check; quorate restore --all log --check"); strings.Contains(out,
+		usersBehind) {
+		t.Errorf("the backups have read the users, but a restore says:\n%s", out)
+	}
 	sh.PasteSaying("quorate --creds older.creds backup --all dir --continue", "followers of patterns are not backed up")
 	sh.PasteSaying("quorate restore --all dir --check", "3 of 3 stores", "3 users",
-		"as deleted: t-deleted", "as erased: t-erased", "Recovery point: ")
+		"as deleted: t-deleted", "as erased: t-erased", "Recovery point: ", usersBehind)
 	sh.PasteSaying(`quorate restore --all dir --check --up-to "$(cat then)"`, "3 of 3 stores",
 		"as created later: t-late", "as erased: t-erased")
 	sh.PasteSaying(`quorate restore x dir/t-erased --check; ! quorate restore x dir --from t-erased`,
