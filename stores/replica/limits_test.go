@@ -175,13 +175,14 @@ func TestRate(t *testing.T) {
 // TestABusyFullStoreRevealsNoSize: a token for streams gets this error as it is.
 func TestABusyFullStoreRevealsNoSize(t *testing.T) {
 	s := openLone(t, options{})
-	defer s.PauseWrites()()
-	first := &Append{Stream: "a", Expected: api.ExpectAny, Events: []api.NewEvent{{Type: "T"}}}
-	if err := s.Begin(first, func(any, *api.Error) {}); err != nil {
-		t.Fatal(err)
+	inFlight := func(n int) {
+		s.batcher.mu.Lock()
+		defer s.batcher.mu.Unlock()
+		s.batcher.inflight += n
 	}
-	s.SetLimits(api.Limits{MaxBytes: 1})
-	err := appendTo(s, "a", "", 1)
+	inFlight(1)
+	defer inFlight(-1)
+	err := s.tooFull(&api.Limits{MaxBytes: 1})
 	if !errors.Is(err, api.ErrRateLimited) || strings.ContainsAny(err.Description, "0123456789") {
 		t.Errorf("got %v", err)
 	}
