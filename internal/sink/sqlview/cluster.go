@@ -51,9 +51,14 @@ func (s *session) checkCluster(ctx context.Context) error {
 	case s.rebuilds:
 		return recreatedStore(s.Store)
 	}
-	return fmt.Errorf("view %s has events of another cluster than this one (%s), so its tables stay as they are; "+
-		"check --server, and if this cluster is the right one, use quorate view rebuild", s.Name, s.cluster.id)
+	return otherCluster(fmt.Sprintf("view %s has events of another cluster than this one (%s), so it applies none; "+
+		"check --server, and if this cluster is the right one, use quorate view rebuild", s.Name, s.cluster.id))
 }
+
+// otherCluster is the error of a view whose tables are from another cluster than the connected one.
+type otherCluster string
+
+func (e otherCluster) Error() string { return string(e) }
 
 // followCluster binds the record to the connected cluster if the view has read nothing yet, or if the store
 // is a copy of the one that the view has read. Otherwise the record is unchanged.
@@ -124,6 +129,33 @@ func (m *manyStores) enterCluster(ctx context.Context, empty bool) error {
 		return m.takeCluster(ctx)
 	}
 	return m.checkCluster(ctx)
+}
+
+// stopInRestoredCluster is for a view that has met another cluster. If that has restored stores of the pattern, it may
+// be the successor of the view's, and the tables stay in use. Its proofs must then list the view, and quorate.wait_for
+// must not take its positions for those of the tables.
+func (m *manyStores) stopInRestoredCluster(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, m.Timeout)
+	defer cancel()
+	stores, err := m.Client.Stores(ctx)
+	if !slices.ContainsFunc(stores, func(s api.StoreRecord) bool {
+		return len(s.SameAs) > 0 && api.MatchStore(m.Store, s.Store)
+	}) {
+		return err
+	}
+	if m.Report {
+		report := m.rebuiltReport()
+		report.Rebuilt = false
+		_, err := m.Client.ReportFollower(ctx, m.Name, report)
+		m.Monitor.Reported(err)
+	}
+	if !m.upgraded {
+		return nil
+	}
+	return m.db.transact(ctx, func() error { return m.holdRecord(ctx) }, func() error {
+		return m.db.exec(ctx, `update quorate.positions set outdated = array[incarnation, position] where view = $1`,
+			m.record.ID)
+	})
 }
 
 // Destination identifies the database to the cluster, which tells views of one name apart by it. A physical copy

@@ -56,7 +56,13 @@ func newManyStores(s *session) *manyStores {
 	}
 }
 
-func (m *manyStores) follow(ctx context.Context) error { return m.read(ctx, (*client.Views).Run) }
+func (m *manyStores) follow(ctx context.Context) error {
+	err := m.read(ctx, (*client.Views).Run)
+	if errors.As(err, new(otherCluster)) {
+		return errors.Join(err, m.stopInRestoredCluster(ctx))
+	}
+	return err
+}
 
 // read runs a new client.Views. The callbacks use ctx rather than the context passed to them, because
 // canceling that context would close the database connection.

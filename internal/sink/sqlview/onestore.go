@@ -45,24 +45,33 @@ func newOneStore(s *session) *oneStore {
 
 func (o *oneStore) follow(ctx context.Context) error {
 	if o.File.follows(api.DroppedType) {
-		return o.followThroughDrops(ctx)
+		err := o.followThroughDrops(ctx)
+		if errors.As(err, new(otherCluster)) && o.isRestored(ctx, 0) {
+			return o.stopOutdated(ctx, outdatedStore(err.Error()))
+		}
+		return err
 	}
 	o.view.Reset = refuseReset
 	err := o.read(ctx, o.view.Run)
 	if errors.Is(err, client.ErrStoreRecreated) {
-		err = o.record.errOutdated(o.Store)
-		read := o.record.Incarnation
-		if own, _ := o.inOwnCluster(ctx); !own { // only a restored store can be the view's
-			read = 0
-		}
-		if o.Report {
-			o.Monitor.Reported(o.store.ReportOutdated(ctx, o.Name, read))
-		}
-		if failed := o.eraseOutdated(ctx); failed != nil {
-			err = fmt.Errorf("%w; following erasures failed too: %v", err, failed)
-		}
+		return o.stopOutdated(ctx, o.record.errOutdated(o.Store))
 	}
 	return err
+}
+
+// stopOutdated returns why. The tables stay in use, so it first has the view listed in proofs, and follows erasures.
+func (o *oneStore) stopOutdated(ctx context.Context, why error) error {
+	read := o.record.Incarnation
+	if own, _ := o.inOwnCluster(ctx); !own { // only a restored store can be the view's
+		read = 0
+	}
+	if o.Report {
+		o.Monitor.Reported(o.store.ReportOutdated(ctx, o.Name, read))
+	}
+	if failed := o.eraseOutdated(ctx); failed != nil {
+		return fmt.Errorf("%w; following erasures failed too: %v", why, failed)
+	}
+	return why
 }
 
 func refuseReset(context.Context) error { return client.ErrStoreRecreated }

@@ -1,7 +1,9 @@
 package sinks
 
 import (
+	"fmt"
 	"path/filepath"
+	"strings"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/test/testcluster"
@@ -18,9 +20,45 @@ func patternOfAnotherCluster(s *viewShop) {
 	s.tenant(2).deleteStore()
 	s.tenants().view("run", file).Ends(1, "another cluster")
 	s.has(sumsByTenant, "1|1, 2|2")
+	s.sql("select quorate.wait_for('" + s.name + "-1', 'sums', 1)") // a wrong --server has no lasting effect
 	s.tenants().view("rebuild", file).Ends(0)
 	s.tenants().view("run", file).Says("caught up")
 	s.has(sumsByTenant, "1|10")
+}
+
+// viewsAheadOfARestoredCluster: views that are younger than the backup stop, and nothing claims that they follow.
+func viewsAheadOfARestoredCluster(s *viewShop) {
+	const rows = `create table people (store text, id text);
+-- on *
+insert into people select store, stream from event;
+-- on $erased
+delete from people using event where people.store = event.store and quorate.hash(people.id) = event.stream;
+-- on $dropped
+delete from people using event where people.store = event.store and event.position = 0;`
+	one, all, backup := s.file("one", rows), s.file("all", rows), filepath.Join(s.dir, "backup")
+	t := s.tenant(1)
+	t.add("a A 1")
+	s.quorate("backup", t.name, backup)
+	t.add("b A 1")
+	t.view("rebuild", one, "--schema", "one").Ends(0)
+	s.tenants().view("rebuild", all).Ends(0)
+
+	s.c = testcluster.Start(s.T, 1)
+	s.cl = s.c.Client()
+	t.c, t.cl, t.store = s.c, s.cl, s.cl.Store(t.name)
+	s.quorate("restore", t.name, backup)
+	t.erase("a")
+	t.view("run", one).Ends(1, "another cluster")
+	s.tenants().view("run", all).Ends(1, "another cluster")
+	s.has("select id from one.people", "b")
+	t.proves("one", api.FollowerUnknown)
+	t.proves("all", api.FollowerOwing)
+	for _, view := range []string{"one", "all"} {
+		_, err := s.try(fmt.Sprintf("select quorate.wait_for('%s', '%s', 2, '0s')", t.name, view))
+		if !strings.Contains(fmt.Sprint(err), "earlier store") {
+			s.Errorf("waiting for view %s at a position that was given out again: %v", view, err)
+		}
+	}
 }
 
 // viewOfAnotherCluster: the view can move to another cluster only if that cluster has a copy of the store.

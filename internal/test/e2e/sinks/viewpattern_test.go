@@ -40,6 +40,7 @@ func TestViewsOfAPattern(t *testing.T) {
 		"underway": viewRebuildOfAnErasedStore, "younger": viewYoungerThanTheBackup,
 		"replaced": viewRebuildOfALostErasure,
 		"moved":    viewOfAnotherCluster, "unparks": parkedOfErasedStores,
+		"ahead":  viewsAheadOfARestoredCluster,
 		"dumped": viewsNoticeARestoredDump, "undropped": aStoreThatIsNotDroppedHasLag,
 		"loading": aViewWaitsForADumpToLoad, "taken": aNewViewWarnsOfATakenName,
 		"marked": aRestoredViewProvesOnlyWhatItRepeats, "rolled": aDumpOfAnotherFileKeepsNoProof,
