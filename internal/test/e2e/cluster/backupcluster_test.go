@@ -51,7 +51,8 @@ func TestAFolderRestoresACluster(t *testing.T) {
 		"with ./ before a name", "--all needs a new one", "give an empty folder")
 
 	sh.PasteSaying("quorate $FRESH backup --all dir --continue", "the catalogue stays")
-	sh.PasteSaying("quorate $FRESH restore --all dir --stores t-a,t-late", "Restored 2 of 2 stores")
+	sh.PasteSaying("quorate $FRESH restore --all dir --stores t-a,t-late", "Restored 2 of 2 stores",
+		"Erasures since the recovery point are undone")
 	sh.PasteSaying("quorate $FRESH restore --all dir; quorate $FRESH store erased", "2 stores were restored by an",
 		"t-erased")
 	e2e.WantStored(t, fresh.Admin.Store("t-a"), "p T 1", "p T 3")
