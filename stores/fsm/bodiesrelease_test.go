@@ -203,6 +203,78 @@ func TestNoErasureIsProvedAmongKeysOutOfOrder(t *testing.T) {
 	}
 }
 
+// TestNoErasureIsProvedBesideDamagedHeaders flips bits in the headers and elements of every page in use, and in the
+// first bytes of their keys. An erasure that is proved leaves nothing of its stream, and destroys nothing else.
+func TestNoErasureIsProvedBesideDamagedHeaders(t *testing.T) {
+	const person = "o13-a-person-whose-name-is-long!"
+	sound, random, data := openOnDisk(t, "a"), rand.New(rand.NewPCG(1, 2)), []byte(person)
+	for i := range 24 {
+		c, text := cmd(fmt.Sprintf("o%02d-other", i), api.ExpectAny, fmt.Sprint(i)), testevents.RandomText(random, 1504)
+		if i == 13 {
+			c.Stream, data = person, append(data, text...)
+		}
+		c.Events[0].Data = text
+		mustApply(t, sound, c)
+		carry(t, sound, &SnapshotChange{Op: SnapshotPut, Stream: c.Stream, Time: testTime, Data: text})
+	}
+	succeed(t, sound.Flush())
+	var file bytes.Buffer
+	var spots []int
+	succeed(t, sound.db.View(func(tx *bolt.Tx) error {
+		_, err := tx.WriteTo(&file)
+		for _, name := range [][]byte{bucketKeys, bucketBodies} {
+			spots = append(spots, spotsOfHeaders(file.Bytes(), int(tx.Bucket(name).Root()))...)
+		}
+		return err
+	}))
+	cfg, proved := sound.cfg, 0
+	cfg.Path, cfg.OnFatal = filepath.Join(t.TempDir(), "state.db"), func(error) {}
+	for _, at := range spots {
+		bad := bytes.Clone(file.Bytes())
+		bad[at] ^= 1
+		readable := func(f *FSM) (n int) {
+			for position := range uint64(24) {
+				if _, err := f.Item(position + 1); err == nil && position != 13 {
+					n++
+				}
+			}
+			return n
+		}
+		before := 0
+		if !isProvedErased(t, cfg, bad, person, data, func(f *FSM) { before = readable(f) }) {
+			continue
+		}
+		proved++
+		f, err := Open(cfg)
+		succeed(t, err)
+		if after := readable(f); after < before {
+			t.Errorf("with byte %d damaged, an erasure leaves %d of %d other events", at, after, before)
+		}
+		f.Close()
+	}
+	if proved < 20 || len(spots)-proved < 20 {
+		t.Errorf("%d of %d erasures were proved", proved, len(spots))
+	}
+}
+
+// spotsOfHeaders returns where the pages below one have their overflow, their elements' flags, and their keys.
+func spotsOfHeaders(file []byte, page int) (spots []int) {
+	le, at := binary.LittleEndian, page*4096
+	spots = append(spots, at+12)
+	for i := range int(le.Uint16(file[at+10:])) {
+		element := at + 16 + 16*i
+		if isBranch := le.Uint16(file[at+8:]) == 1; isBranch {
+			key := element + int(le.Uint32(file[element:]))
+			spots = append(spots, key+2, key+3)
+			spots = append(spots, spotsOfHeaders(file, int(le.Uint64(file[element+8:])))...)
+		} else {
+			key := element + int(le.Uint32(file[element+4:]))
+			spots = append(spots, element, key+6)
+		}
+	}
+	return spots
+}
+
 func TestHealingAnEventWithABlockOfZeroes(t *testing.T) {
 	for _, wrong := range []int{1, 500} {
 		f, c := openOnDisk(t, "a"), cmd("s", api.ExpectAny, "a")

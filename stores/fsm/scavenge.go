@@ -280,7 +280,7 @@ func (f *FSM) replace(cuts []cut, swept map[string]uint64) error {
 	defer f.flushing.Unlock()
 	err := f.failure() // the failure may be a commit with an unknown outcome
 	if err == nil {
-		err = within(f.db, false, func(tx *bolt.Tx) error { return checkPagesOf(tx, cuts) })
+		err = within(f.db, false, func(tx *bolt.Tx) error { return checkPagesOf(tx, cuts, swept) })
 	}
 	if err == nil {
 		err = guard(func() error { return f.writeStubs(cuts, swept) })

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -217,21 +218,18 @@ func (s *Scrub) unname() error {
 		if err != nil {
 			return err
 		}
-		var names []string
+		names := map[uint64]string{}
 		for _, e := range erasures {
-			name, err := d.unname(tx, aliasFor(e.Hash))
-			if err != nil {
+			if err := d.unname(tx, aliasFor(e.Hash), names); err != nil {
 				return err
-			}
-			if !isAlias(name) {
-				names = append(names, name)
 			}
 		}
 		if err := checkKeysOf(d.tx, names); err != nil {
 			return err
 		}
-		slices.Sort(names)
-		if err := d.runs.Unlist(tx, names); err != nil {
+		if err := d.runs.Unlist(tx, slices.Sorted(maps.Values(names))); errors.Is(err, ErrDamaged) {
+			return fmt.Errorf("%w: %w", errLeftAlone, err)
+		} else if err != nil {
 			return err
 		}
 		return writeManifest(tx, &d.runs.Manifest)
@@ -242,19 +240,19 @@ func (s *Scrub) unname() error {
 	return err
 }
 
-// unname replaces an erased stream's name by its alias. It returns the former name, or the alias if there was
-// none.
-func (d *disk) unname(tx *bolt.Tx, alias string) (string, error) {
+// unname replaces an erased stream's name by its alias. If it still had its name, that is added to names.
+func (d *disk) unname(tx *bolt.Tx, alias string, names map[uint64]string) error {
 	h, err := d.head(alias)
 	if h.count == 0 || err != nil {
-		return alias, err
+		return err
 	}
 	name, err := d.name(h.number)
 	if name == alias || err != nil {
-		return alias, err
+		return err
 	}
 	key := u64(h.number)
-	return name, errors.Join(tx.Bucket(bucketNames).Put(key, seal(key, []byte(alias))),
+	names[h.number] = name
+	return errors.Join(tx.Bucket(bucketNames).Put(key, seal(key, []byte(alias))),
 		tx.Bucket(bucketSwept).Delete([]byte(name)))
 }
 

@@ -31,15 +31,19 @@ func checkNear(b *bolt.Bucket, ranges []boltfile.Keys) error {
 	return err
 }
 
-// checkPagesOf checks the pages of the records that are to be replaced.
-func checkPagesOf(tx *bolt.Tx, cuts []cut) error {
+func only(key []byte) boltfile.Keys { return boltfile.Keys{First: key, Last: key} }
+
+// checkPagesOf checks the pages that a step of scavenging changes.
+func checkPagesOf(tx *bolt.Tx, cuts []cut, swept map[string]uint64) error {
 	events := tx.Bucket(bucketEvents)
-	var positions, blocks []boltfile.Keys
+	var positions, blocks, marks []boltfile.Keys
 	for _, c := range cuts {
-		key := u64(c.position)
-		positions = append(positions, boltfile.Keys{First: key, Last: key})
+		positions = append(positions, only(u64(c.position)))
 	}
-	if err := checkNear(events, positions); err != nil {
+	for name := range swept {
+		marks = append(marks, only([]byte(name)))
+	}
+	if err := cmp.Or(checkNear(events, positions), checkNear(tx.Bucket(bucketSwept), marks)); err != nil {
 		return err
 	}
 	for _, c := range cuts {
@@ -51,24 +55,47 @@ func checkPagesOf(tx *bolt.Tx, cuts []cut) error {
 	return checkNear(tx.Bucket(bucketBodies), blocks)
 }
 
-// checkKeysOf checks the pages from which the keys of the erased streams were dropped, and those of the values that
-// were redacted. The damage that has hidden a key from a flush is still there.
-func checkKeysOf(tx *bolt.Tx, streams []string) error {
+// checkKeysOf checks the pages that have the names of the erased streams, those from which their keys were dropped,
+// and those of the values that were redacted. The damage that has hidden a key from a flush is still there.
+func checkKeysOf(tx *bolt.Tx, streams map[uint64]string) error {
 	between := func(first, last string) boltfile.Keys { return boltfile.Keys{First: []byte(first), Last: []byte(last)} }
-	var keys, swept []boltfile.Keys
+	var dropped, redacted, marks, numbers []boltfile.Keys
 	for _, f := range families {
 		prefix := string(rune(f.prefix))
 		if f.redact != nil {
-			keys = append(keys, between(prefix, prefix+"\xff"))
+			redacted = append(redacted, between(prefix, prefix+"\xff"))
 		}
 		for _, name := range streams {
 			if f.dropStream != nil {
-				keys = append(keys, between(prefix+name, prefix+name+"\x01"))
+				dropped = append(dropped, between(prefix+name, prefix+name+"\x01"))
 			}
 		}
 	}
-	for _, name := range streams {
-		swept = append(swept, between(name, name))
+	for number, name := range streams {
+		marks, numbers = append(marks, only([]byte(name))), append(numbers, only(u64(number)))
 	}
-	return cmp.Or(checkNear(tx.Bucket(bucketKeys), keys), checkNear(tx.Bucket(bucketSwept), swept))
+	keys := tx.Bucket(bucketKeys)
+	err := cmp.Or(checkNear(keys, append(redacted, dropped...)), checkNear(tx.Bucket(bucketSwept), marks),
+		checkNear(tx.Bucket(bucketNames), numbers))
+	for i := 0; i < len(dropped) && err == nil; i++ {
+		err = checkNeighbours(keys, dropped[i].First)
+	}
+	return err
+}
+
+// checkNeighbours checks the two entries between which a key would be. One of them may be a dropped key in disguise.
+func checkNeighbours(keys *bolt.Bucket, key []byte) error {
+	c := keys.Cursor()
+	k, sealed := c.Seek(key)
+	before := c.Prev
+	if k == nil {
+		before = c.Last
+	}
+	for range 2 {
+		if _, err := unseal(k, sealed); k != nil && err != nil {
+			return fmt.Errorf("%w: %w", errLeftAlone, err)
+		}
+		k, sealed = before()
+	}
+	return nil
 }

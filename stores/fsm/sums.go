@@ -38,6 +38,11 @@ func (f *FSM) Sums(after uint64, limit int) (sums []uint32, err error) {
 // records do not match their checksums. With an error it returns those that it has found.
 func (f *FSM) DamagedEvents(ctx context.Context, after uint64, limit int) (positions []uint64, err error) {
 	stop := f.interrupted(ctx)
+	if after == 0 {
+		if err := f.checkPages(stop); err != nil {
+			return nil, err
+		}
+	}
 	err = f.read(func(v *readTx) error {
 		return v.each(after+1, func(position uint64, value []byte) (bool, error) {
 			if _, err := checkRecord(position, value); err != nil {
@@ -47,6 +52,20 @@ func (f *FSM) DamagedEvents(ctx context.Context, after uint64, limit int) (posit
 		})
 	})
 	return positions, err
+}
+
+// checkPages keeps a repair from reading, and writing to, a file whose structure is damaged.
+func (f *FSM) checkPages(stop func() error) error {
+	release, err := f.acquire()
+	if err != nil {
+		return err
+	}
+	defer release()
+	tx, err := beginChecked(f.db, &f.flushing, stop)
+	if err != nil {
+		return err
+	}
+	return tx.Rollback()
 }
 
 // Item returns the record of an event, for a replica whose copy is damaged.

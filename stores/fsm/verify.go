@@ -185,28 +185,41 @@ func VerifyFile(ctx context.Context, path string, store, incarnation uint64) err
 	return within(db, false, func(tx *bolt.Tx) error { return check(tx, store, incarnation) })
 }
 
-// verify checks the last commit. Holding writers prevents new commits.
-func verify(db *bolt.DB, writers *sync.Mutex, stop func() error) error {
+// beginChecked begins a read transaction, and checks its pages. bbolt would follow a cycle of pointers until the stack
+// overflows. Holding writers prevents new commits.
+func beginChecked(db *bolt.DB, writers *sync.Mutex, stop func() error) (*bolt.Tx, error) {
 	var pages *boltfile.Pages
 	writers.Lock()
 	tx, err := begin(db, false)
-	if err == nil {
-		defer tx.Rollback()
-		err = guard(func() (err error) {
-			pages, err = boltfile.PagesOf(tx)
-			return err
-		})
+	if err != nil {
+		writers.Unlock()
+		return nil, err
 	}
+	err = guard(func() (err error) {
+		pages, err = boltfile.PagesOf(tx)
+		return err
+	})
 	writers.Unlock()
-	if err == nil { // check the pages first, because bbolt would follow a cycle of pointers until the stack overflows
+	if err == nil {
 		err = guard(func() error { return pages.Check(stop) })
 	}
 	if errors.Is(err, boltfile.ErrPages) {
-		return fmt.Errorf("%w: %w", ErrDamaged, err)
+		err = fmt.Errorf("%w: %w", ErrDamaged, err)
 	}
+	if err != nil {
+		tx.Rollback()
+		return nil, err
+	}
+	return tx, nil
+}
+
+// verify checks the last commit.
+func verify(db *bolt.DB, writers *sync.Mutex, stop func() error) error {
+	tx, err := beginChecked(db, writers, stop)
 	if err != nil {
 		return err
 	}
+	defer tx.Rollback()
 	return guard(func() error {
 		d, err := openDisk(tx)
 		if err != nil {

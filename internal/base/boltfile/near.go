@@ -18,42 +18,60 @@ type Keys struct{ First, Last []byte }
 // CheckNear returns ErrPages unless the pages that bbolt may rewrite when the keys change are well formed: those on
 // the way to each key, and their neighbours, with which they may merge. Given a wrong length or offset, bbolt would
 // copy the bytes of one value into another, and deleting the first would leave them there. Among keys that are out of
-// order, Delete can miss one without an error.
+// order, Delete can miss one without an error. With a wrong number of overflow pages, it frees pages that are in use.
 //
-// b is a top-level bucket of the commit. No range may lie inside another. Like Check, it must be called in Guard.
+// b is a top-level bucket of the commit, and has no buckets. No range may lie inside another. Like Check, it must be
+// called in Guard.
 func (p *Pages) CheckNear(b *bolt.Bucket, ranges []Keys) error {
 	if len(ranges) == 0 {
 		return nil
 	}
 	if b.Root() == 0 { // its only leaf is inside a page of the root bucket
-		return p.near(p.root, nil, nil, nil, 0)
+		return nearby{p, nil}.check(p.root, place{}, 0)
 	}
 	slices.SortFunc(ranges, func(a, b Keys) int { return bytes.Compare(a.First, b.First) })
-	return p.near(uint64(b.Root()), ranges, nil, nil, 0)
+	return nearby{p, ranges}.check(uint64(b.Root()), place{}, 0)
 }
 
-// near checks a page, and those of its children that hold one of the keys or lie beside one that does. Without ranges
-// it checks all. low is the first key of the page's left neighbour, and high the first after its right one.
-func (p *Pages) near(id uint64, ranges []Keys, low, high []byte, depth int) error {
-	all, ok := inOrder(p.page(id))
+// nearby is one run of CheckNear. Without ranges, it checks all pages of the root bucket.
+type nearby struct {
+	*Pages
+	ranges []Keys
+}
+
+// bounds are the keys from low on and, unless it is nil, below high.
+type bounds struct{ low, high []byte }
+
+// place has the bounds of a page's own keys, and those that include its two neighbours.
+type place struct{ own, wide bounds }
+
+// check checks a page, and those of its children that hold one of the keys or lie beside one that does.
+func (n nearby) check(id uint64, at place, depth int) error {
+	page := n.page(id)
+	all, ok := at.own.elements(page)
+	size := headerSize
 	for _, e := range all {
-		if ok && e.child == 0 && e.inline != nil {
-			_, ok = inOrder(e.inline)
+		size += elementSize + e.size
+		if ok && e.inline != nil {
+			ok = n.ranges == nil && (e.child != 0 || isPlainLeaf(e.inline))
 		}
 	}
-	if !ok || depth > maxDepth {
+	if !ok || depth > maxDepth || len(page)-size >= int(n.meta.pageSize) {
 		return fmt.Errorf("%w: page %d is malformed, or its keys are out of order", ErrPages, id)
 	}
 	for i, e := range all {
-		from, to := low, high
+		child := place{bounds{e.key, at.own.high}, at.wide}
 		if i > 0 {
-			from = all[i-1].key
+			child.wide.low = all[i-1].key
+		}
+		if i+1 < len(all) {
+			child.own.high = all[i+1].key
 		}
 		if i+2 < len(all) {
-			to = all[i+2].key
+			child.wide.high = all[i+2].key
 		}
-		if e.branch && (ranges == nil || hasBetween(ranges, from, to)) {
-			if err := p.near(e.child, ranges, from, to, depth+1); err != nil {
+		if e.branch && (n.ranges == nil || child.wide.meet(n.ranges)) {
+			if err := n.check(e.child, child, depth+1); err != nil {
 				return err
 			}
 		}
@@ -61,17 +79,27 @@ func (p *Pages) near(id uint64, ranges []Keys, low, high []byte, depth int) erro
 	return nil
 }
 
-// inOrder is elementsOf, and also requires that the keys ascend.
-func inOrder(page []byte) (all []element, ok bool) {
+// isPlainLeaf reports whether the page is a well-formed leaf without buckets.
+func isPlainLeaf(page []byte) bool {
+	all, ok := bounds{}.elements(page)
+	return ok && !slices.ContainsFunc(all, func(e element) bool { return e.branch || e.inline != nil })
+}
+
+// elements is elementsOf, and also requires that the keys ascend within the bounds.
+func (b bounds) elements(page []byte) (all []element, ok bool) {
 	all, ok = elementsOf(page)
-	for i := 1; ok && i < len(all); i++ {
-		ok = bytes.Compare(all[i-1].key, all[i].key) < 0
+	for i := 0; ok && i < len(all); i++ {
+		next := b.high
+		if i+1 < len(all) {
+			next = all[i+1].key
+		}
+		ok = bytes.Compare(all[i].key, b.low) >= 0 && (next == nil || bytes.Compare(all[i].key, next) < 0)
 	}
 	return all, ok
 }
 
-// hasBetween reports whether a key of the ranges is at least low and, unless it is nil, below high.
-func hasBetween(ranges []Keys, low, high []byte) bool {
-	i := sort.Search(len(ranges), func(i int) bool { return bytes.Compare(ranges[i].Last, low) >= 0 })
-	return i < len(ranges) && (high == nil || bytes.Compare(ranges[i].First, high) < 0)
+// meet reports whether a key of the ranges is within the bounds.
+func (b bounds) meet(ranges []Keys) bool {
+	i := sort.Search(len(ranges), func(i int) bool { return bytes.Compare(ranges[i].Last, b.low) >= 0 })
+	return i < len(ranges) && (b.high == nil || bytes.Compare(ranges[i].First, b.high) < 0)
 }

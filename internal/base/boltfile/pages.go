@@ -136,9 +136,9 @@ func (w *walk) tree(id uint64, low, high []byte) error {
 }
 
 func (w *walk) node(id uint64, page, low, high []byte) error {
-	all, ok := elementsOf(page)
+	all, ok := bounds{low, high}.elements(page)
 	if !ok {
-		return fmt.Errorf("%w: page %d is neither a branch nor a leaf", ErrPages, id)
+		return fmt.Errorf("%w: page %d is malformed, or its keys are out of order", ErrPages, id)
 	}
 	for i, e := range all {
 		next := high
@@ -147,8 +147,6 @@ func (w *walk) node(id uint64, page, low, high []byte) error {
 		}
 		var err error
 		switch {
-		case bytes.Compare(e.key, low) < 0 || next != nil && bytes.Compare(e.key, next) >= 0:
-			err = fmt.Errorf("%w: the keys of page %d are out of order", ErrPages, id)
 		case e.branch:
 			err = w.tree(e.child, e.key, next)
 		case e.child != 0:
@@ -166,6 +164,7 @@ func (w *walk) node(id uint64, page, low, high []byte) error {
 // element is an entry of a branch or leaf page: a key, and the child page or bucket that it leads to.
 type element struct {
 	key    []byte
+	size   int // of its key and value
 	branch bool
 	child  uint64 // the child page of a branch element, or the root page of a bucket
 	inline []byte // the leaf of a bucket that has no page of its own
@@ -196,7 +195,7 @@ func elementsOf(page []byte) (all []element, ok bool) {
 			kind == flagBucket && value < 16 {
 			return nil, false
 		}
-		e.key = page[end : end+key]
+		e.key, e.size = page[end:end+key], int(key+value)
 		if kind == flagBucket {
 			e.child, e.inline = order.Uint64(page[end+key:]), page[end+key+16:end+key+value]
 		}

@@ -68,7 +68,11 @@ func (s *Set) rewrite(tx *bolt.Tx, it *Iterator, names []string) (end []byte, er
 	}
 	w := newRunWriter(tx, r, it.fence)
 	for {
-		if err := blocks.Delete(append(u64(r.ID), it.fence...)); err != nil {
+		key := append(u64(r.ID), it.fence...)
+		if blocks.Get(key) == nil { // a cursor steps past a damaged key of a branch, and Delete does not
+			return nil, missingBlock(r)
+		}
+		if err := blocks.Delete(key); err != nil {
 			return nil, err
 		}
 		r.Blocks, r.Entries = r.Blocks-1, r.Entries-uint64(it.block.n)
