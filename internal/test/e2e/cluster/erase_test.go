@@ -358,8 +358,9 @@ func TestErasePassesOnDataOfAnEarlierRelease(t *testing.T) {
 	hasty := testcluster.BinaryWith(t,
 		testcluster.Edit{File: "stores/scrub/scrub.go", Old: "15 * time.Minute", New: "2 * time.Second"})
 	c := testcluster.New(t, 3)
-	c.Use(hasty)
+	c.Use(old) // a cluster that this build has formed cannot go back
 	c.StartAll()
+	c.WaitReady()
 	x := newEraser(t, c)
 	restart := func(binary string) {
 		for _, n := range c.Nodes {
@@ -368,6 +369,8 @@ func TestErasePassesOnDataOfAnEarlierRelease(t *testing.T) {
 		c.Use(binary)
 		c.StartAll()
 	}
+	restart(hasty)
+	c.WaitReady()
 	c.CreateStore(x.cl, "people")
 	x.run(0, `append people a T "ANNA_data_"`)
 	x.run(0, `append people b T "BERT_data_"`)
