@@ -82,6 +82,9 @@ type ConfigRestoreRequest struct {
 	Followers []FollowerRecord `json:"followers,omitempty"`
 	// Awaited lists up to MaxStoreChanges stores. The proofs of their erasures then wait for these followers.
 	Awaited []AwaitedFollowers `json:"awaited,omitempty"`
+	// Finished ends the restore that a request with Origin has begun. Until then, no consumer is told of an erased
+	// store, and proofs of erasures say that their followers are unknown.
+	Finished bool `json:"finished,omitempty"`
 }
 
 // EndedStore records that the stores of a name were deleted.

@@ -110,6 +110,8 @@ type WhoamiResponse struct {
 	Grants   []Grant `json:"grants"`            // the user's roles
 	Required bool    `json:"required"`          // if true, a client without a user may do nothing
 	Cluster  string  `json:"cluster,omitempty"` // the cluster's id
+	// Origin is the id of the cluster from whose backup this one was restored as a whole, if it was.
+	Origin string `json:"origin,omitempty"`
 	// Recoveries counts how often the cluster was recovered. Each time, stores may have lost their last events,
 	// and given those positions to others.
 	Recoveries int `json:"recoveries,omitempty"`

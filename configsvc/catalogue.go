@@ -1,7 +1,6 @@
 package configsvc
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -102,8 +101,10 @@ func (x Catalogue) Restore(ctx context.Context, r api.ConfigRestoreRequest) (*ap
 	if err := x.s.Catchup(ctx, api.ReadOptions{}); err != nil {
 		return nil, err
 	}
-	if err := x.checkOrigin(ctx, r.Origin); err != nil {
-		return nil, err
+	if r.Origin != "" {
+		if err := x.begin(ctx, r.Origin); err != nil {
+			return nil, err
+		}
 	}
 	for _, e := range r.Ended {
 		if err := x.restoreEnded(e); errors.Is(err, api.ErrWrongVersion) {
@@ -122,11 +123,30 @@ func (x Catalogue) Restore(ctx context.Context, r api.ConfigRestoreRequest) (*ap
 			return nil, err
 		}
 	}
+	if r.Finished {
+		if err := x.setRestoring(false, api.NewEvent{Type: "RestoreFinished"}); err != nil {
+			return nil, err
+		}
+	}
 	return res, x.s.Catchup(ctx, api.ReadOptions{})
 }
 
-// originStream has one event if the cluster was restored from a backup. Its data is the id of that backup's cluster.
+// originStream exists if the cluster was restored from a backup. Its events begin and end a restore in turn, and the
+// data of the first is the id of that backup's cluster.
 const originStream = backupStreams + "origin"
+
+// Origin returns the id of the cluster from whose backup this one was restored, or "".
+func (x Catalogue) Origin(ctx context.Context) (string, *api.Error) {
+	if !x.IsRestored() {
+		return "", nil
+	}
+	page, err := x.s.store.Load().ReadStream(ctx, originStream,
+		api.ReadStreamRequest{ReadOptions: api.ReadOptions{Consistency: api.Local}, Limit: 1})
+	if err != nil || len(page.Events) == 0 {
+		return "", err
+	}
+	return string(page.Events[0].DataBase64), nil
+}
 
 // IsRestored reports whether the cluster was restored from a backup, or that cannot be ruled out.
 func (x Catalogue) IsRestored() bool {
@@ -134,28 +154,34 @@ func (x Catalogue) IsRestored() bool {
 	return version >= 0 || err != nil
 }
 
-// checkOrigin keeps a restore out of a cluster that is in use for something else.
-func (x Catalogue) checkOrigin(ctx context.Context, origin string) *api.Error {
-	if origin == "" {
-		return nil
-	}
-	config, data := x.s.store.Load(), []byte(origin)
-	page, err := config.ReadStream(ctx, originStream, api.ReadStreamRequest{Limit: 1})
-	switch {
-	case err == nil && bytes.Equal(page.Events[0].DataBase64, data):
-	case err == nil:
-		return api.ErrStoreNotEmpty.With("the cluster was restored from the backup of another cluster, %.64q",
-			page.Events[0].DataBase64)
-	case !errors.Is(err, api.ErrStreamNotFound):
-	case x.s.Count() > 0:
+// IsRestoring reports whether a restore of the cluster is under way or was interrupted. The cluster may then lack
+// followers, and the later store of an erased name.
+func (x Catalogue) IsRestoring() bool {
+	version, err := x.s.store.Load().LastVersion(originStream)
+	return version >= 0 && version%2 == 0 || err != nil
+}
+
+// begin keeps a restore out of a cluster that is in use for something else.
+func (x Catalogue) begin(ctx context.Context, origin string) *api.Error {
+	switch was, err := x.Origin(ctx); {
+	case err != nil:
+		return err
+	case was != "" && was != origin:
+		return api.ErrStoreNotEmpty.With("the cluster was restored from the backup of another cluster, %.64q", was)
+	case was == "" && x.s.Count() > 0:
 		return api.ErrStoreNotEmpty.With("the cluster has stores that are not from this backup")
-	default:
-		_, err = config.Append(&replica.Append{
-			Stream: originStream, Expected: api.ExpectNoStream,
-			Events: []api.NewEvent{{Type: "RestoreBegun", DataBase64: data}},
-		})
 	}
-	return err
+	return x.setRestoring(true, api.NewEvent{Type: "RestoreBegun", DataBase64: []byte(origin)})
+}
+
+func (x Catalogue) setRestoring(restoring bool, e api.NewEvent) *api.Error {
+	config := x.s.store.Load()
+	version, err := config.LastVersion(originStream)
+	if err != nil || restoring == (version >= 0 && version%2 == 0) {
+		return api.AsError(err)
+	}
+	_, refused := config.Append(&replica.Append{Stream: originStream, Expected: version, Events: []api.NewEvent{e}})
+	return refused
 }
 
 // restoreEnded creates and deletes the store in one transaction, so that no node ever opens it.

@@ -121,7 +121,7 @@ func (d drops) decide(ctx context.Context, q dropQuestion) (a dropAnswer, _ *api
 		return a, err
 	case !due:
 		return dropAnswer{Settled: true}, nil
-	case last.IsPaused():
+	case last.IsPaused(), config.Catalogue.IsRestoring(): // a later store of the name may be yet to come
 		return a, nil
 	case last.Acked >= to.Incarnation:
 		a.Settled, err = config.Notices.Ack(ctx, to, 0)

@@ -68,7 +68,8 @@ func decodeFetch(ws *writes, r *request, _ *route.Route) (*write, *api.Error) {
 	return w.begins(func(s *stores.Store, done replica.Done) *api.Error {
 		q := q
 		q.Tentative = q.Tentative || r.waiter.id != "" // the HTTP API confirms; a leader of 0.4.0 knows no such field
-		if q.Erasures && ws.backend.Load().Directory.PredatesRecovery(s.Spec().ID) {
+		be := ws.backend.Load()
+		if q.Erasures && (be.Directory.PredatesRecovery(s.Spec().ID) || be.Config.Catalogue.IsRestored()) {
 			q.Since = time.Unix(0, 0) // the consumer may have had any event, through a subscription that was lost
 		}
 		return s.FetchSubscription(r.subject.Name, q, f.until, r.window(), done)

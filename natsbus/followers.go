@@ -272,6 +272,9 @@ func (rs *reads) followersUnknown() string {
 	if u := be.Directory.Upgrade(); u != nil {
 		return api.UnknownUntilUpgraded + "; " + u.Advice()
 	}
+	if be.Config.Catalogue.IsRestoring() {
+		return "the restore of the cluster is unfinished; if it was interrupted, run quorate restore --all again"
+	}
 	if all, _ := be.Config.Followers.All(); len(all) >= api.MaxFollowers { // the caller reports an error
 		return "the list of followers is full; retire some with quorate follower delete"
 	}

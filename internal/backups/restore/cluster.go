@@ -87,8 +87,8 @@ func (c *Cluster) Run(ctx context.Context) (*Result, error) {
 	steps := []func(context.Context) error{c.restoreStores}
 	if c.Client != nil {
 		steps = []func(context.Context) error{
-			c.inspect, c.restoreSettings, c.restoreSchemas, c.restoreEnded, c.restoreStores,
-			c.restoreFollowers, c.restoreUsers,
+			c.inspect, c.restoreSettings, c.restoreSchemas, c.restoreAwaited, c.restoreEnded, c.restoreStores,
+			c.restoreFollowers, c.finish, c.restoreUsers,
 		}
 	}
 	for _, step := range steps {

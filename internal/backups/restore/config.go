@@ -237,10 +237,11 @@ func (c *Cluster) restoreEnded(ctx context.Context) error {
 			return fmt.Errorf("record the deleted and erased stores: %w", err)
 		}
 	}
-	return c.restoreAwaited(ctx)
+	return nil
 }
 
-// restoreAwaited makes the proofs of erased stores wait for those stores' own followers again.
+// restoreAwaited makes the proofs of erased stores wait for those stores' own followers again. It precedes
+// restoreEnded, at whose events a backup of this cluster reads them.
 func (c *Cluster) restoreAwaited(ctx context.Context) error {
 	for _, store := range slices.Sorted(maps.Keys(c.Source.Config.Awaited)) {
 		if !c.Source.request.wants(store) {
@@ -268,6 +269,12 @@ func (c *Cluster) restoreFollowers(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// finish precedes restoreUsers, which may shut this client out.
+func (c *Cluster) finish(ctx context.Context) error {
+	_, err := within(ctx, c.Timeout, c.Client.RestoreConfig, api.ConfigRestoreRequest{Finished: true})
+	return err
 }
 
 func (c *Cluster) restoreUsers(ctx context.Context) error {

@@ -13,7 +13,7 @@ import (
 
 // knownCluster caches the cluster's id. It is valid while the connection's count of reconnects is unchanged.
 type knownCluster struct {
-	id         string
+	id, origin string
 	reconnects uint64
 }
 
@@ -27,7 +27,7 @@ func (s *session) inOwnCluster(ctx context.Context) (bool, error) {
 		if err != nil {
 			return false, sink.Temporary(fmt.Errorf("find out which cluster this is: %w", err))
 		}
-		s.cluster = knownCluster{who.Cluster, n}
+		s.cluster = knownCluster{who.Cluster, who.Origin, n}
 	}
 	return s.cluster.id == s.record.Cluster, nil
 }
@@ -131,18 +131,16 @@ func (m *manyStores) enterCluster(ctx context.Context, empty bool) error {
 	return m.checkCluster(ctx)
 }
 
-// stopInRestoredCluster is for a view that has met another cluster. If that has restored stores of the pattern, it may
-// be the successor of the view's, and the tables stay in use. Its proofs must then list the view, and quorate.wait_for
-// must not take its positions for those of the tables.
-func (m *manyStores) stopInRestoredCluster(ctx context.Context) error {
+// inSuccessor reports whether the cluster that inOwnCluster has found was restored from a backup of the view's.
+func (s *session) inSuccessor() bool {
+	return s.cluster.origin != "" && s.cluster.origin == s.record.Cluster
+}
+
+// stopInSuccessor is for a view that cannot continue in a restored cluster, while its tables stay in use. Proofs must
+// list it, and quorate.wait_for must not take the new positions for those of the tables.
+func (m *manyStores) stopInSuccessor(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, m.Timeout)
 	defer cancel()
-	stores, err := m.Client.Stores(ctx)
-	if !slices.ContainsFunc(stores, func(s api.StoreRecord) bool {
-		return len(s.SameAs) > 0 && api.MatchStore(m.Store, s.Store)
-	}) {
-		return err
-	}
 	if m.Report {
 		report := m.rebuiltReport()
 		report.Rebuilt = false

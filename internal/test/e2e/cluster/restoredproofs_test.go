@@ -1,6 +1,8 @@
 package cluster
 
 import (
+	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/quorate/quorate/internal/test/e2e"
@@ -60,4 +62,30 @@ func TestAConsumerThatTheBackupLacksOwesEarlierErasures(t *testing.T) {
 	p.Paste(`quorate backup --all dir; quorate $NEW restore --all dir; quorate $NEW store erase t-1
 		nats $NEW ` + fetchAsCRM)
 	p.awaits("t-1", "crm")
+}
+
+// TestAnUnfinishedRestoreProvesNothingAndDropsNothing: the erased name may be that of a store that is yet to come.
+func TestAnUnfinishedRestoreProvesNothingAndDropsNothing(t *testing.T) {
+	p := startRestoredProofs(t)
+	restore := func(request string) { p.Paste("nats $NEW req es.config.write.restore '" + request + "'") }
+	restore(`{"origin":"old","ended":[{"store":"t-1","incarnation":1,"time":"2026-01-02T03:04:05Z",` +
+		`"erased":1,"erased_at":"2026-01-02T03:04:05Z"}]}`)
+	p.awaits("t-1", "the restore of the cluster is unfinished")
+	const fetch = `nats $NEW req --timeout 1m es.cluster.write.fetch.crm ` +
+		`'{"stores":"t-*","erasures":true,"config":{"ack_wait_ms":100},"wait_ms":%d}'`
+	if out := p.Paste(fmt.Sprintf(fetch, 3000)); !strings.Contains(out, `"events":[]`) {
+		t.Errorf("during the restore, a consumer gets %s", out)
+	}
+	restore(`{"finished":true}`)
+	p.PasteSaying(fmt.Sprintf(fetch, 40_000), "$dropped")
+}
+
+// TestARestoredClusterSkipsNoErasureOfAStream: a consumer may have had a stream that is younger than the backup.
+func TestARestoredClusterSkipsNoErasureOfAStream(t *testing.T) {
+	p := startRestoredProofs(t)
+	p.PasteSaying(`quorate backup --all dir; quorate $NEW restore --all dir
+		quorate $NEW store create t-3; quorate $NEW append t-3 ann T 1; quorate $NEW stream erase t-3 ann
+		quorate $NEW subscription create t-3 mailer --ack-wait 100ms
+		nats $NEW req --timeout 1m es.t-3.write.subscription.fetch.mailer '{"erasures":true,"wait_ms":40000}'`,
+		"$erased")
 }

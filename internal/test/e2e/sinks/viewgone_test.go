@@ -36,9 +36,11 @@ delete from people using event where people.store = event.store and quorate.hash
 -- on $dropped
 delete from people using event where people.store = event.store and event.position = 0;`
 	one, all, backup := s.file("one", rows), s.file("all", rows), filepath.Join(s.dir, "backup")
+	s.c = testcluster.Start(s.T, 1)
+	s.cl = s.c.Client()
 	t := s.tenant(1)
 	t.add("a A 1")
-	s.quorate("backup", t.name, backup)
+	s.quorate("backup", "--all", backup)
 	t.add("b A 1")
 	t.view("rebuild", one, "--schema", "one").Ends(0)
 	s.tenants().view("rebuild", all).Ends(0)
@@ -46,7 +48,7 @@ delete from people using event where people.store = event.store and event.positi
 	s.c = testcluster.Start(s.T, 1)
 	s.cl = s.c.Client()
 	t.c, t.cl, t.store = s.c, s.cl, s.cl.Store(t.name)
-	s.quorate("restore", t.name, backup)
+	s.quorate("restore", "--all", backup)
 	t.erase("a")
 	t.view("run", one).Ends(1, "another cluster")
 	s.tenants().view("run", all).Ends(1, "another cluster")
