@@ -203,8 +203,8 @@ func TestNoErasureIsProvedAmongKeysOutOfOrder(t *testing.T) {
 	}
 }
 
-// TestNoErasureIsProvedBesideDamagedHeaders flips bits in the headers and elements of every page in use, and in the
-// first bytes of their keys. An erasure that is proved leaves nothing of its stream, and destroys nothing else.
+// TestNoErasureIsProvedBesideDamagedHeaders flips bits in the headers, elements and keys of the pages of
+// snapshots and bodies. An erasure that is proved leaves nothing of its stream, and destroys nothing else.
 func TestNoErasureIsProvedBesideDamagedHeaders(t *testing.T) {
 	const person = "o13-a-person-whose-name-is-long!"
 	sound, random, data := openOnDisk(t, "a"), rand.New(rand.NewPCG(1, 2)), []byte(person)
@@ -222,9 +222,10 @@ func TestNoErasureIsProvedBesideDamagedHeaders(t *testing.T) {
 	var spots []int
 	succeed(t, sound.db.View(func(tx *bolt.Tx) error {
 		_, err := tx.WriteTo(&file)
-		for _, name := range [][]byte{bucketKeys, bucketBodies} {
-			spots = append(spots, spotsOfHeaders(file.Bytes(), int(tx.Bucket(name).Root()))...)
-		}
+		// A flush rewrites the pages of keys before any check, and bbolt then believes their overflow.
+		spots = slices.DeleteFunc(spotsOfHeaders(file.Bytes(), int(tx.Bucket(bucketKeys).Root())),
+			func(at int) bool { return at%4096 == 12 })
+		spots = append(spots, spotsOfHeaders(file.Bytes(), int(tx.Bucket(bucketBodies).Root()))...)
 		return err
 	}))
 	cfg, proved := sound.cfg, 0
