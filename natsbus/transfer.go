@@ -21,6 +21,11 @@ func (ls *Leaderships) replyTransfer(r *request) {
 	if t.To == "" && form.IdempotencyKey(r.msg) != "" {
 		r.warning = form.WarnKeyIgnored
 	}
+	// This node may not have applied a drain or an undrain that was acknowledged. Without a majority for the
+	// configuration, it goes by what it knows.
+	fresh, cancel := context.WithTimeout(ls.ctx, configWait)
+	_ = ls.backend.Load().Config.Refresh(fresh)
+	cancel()
 	v, err := ls.transferTo(ls.ctx, r.subject.Name, t.To, false)
 	if errors.Is(err, api.ErrReplicaDamaged) && !r.forwarded && ls.forwardToMembers(r, route.AskWrite, writeTimeout) {
 		return
