@@ -107,8 +107,8 @@ func (v *readTx) sealed(key string) ([]byte, error) {
 }
 
 // checkSeek fails if damage may hide a key with the prefix from a search for from. missed means that a lookup has not
-// found from. The two nearest keys on each side must be in order, and none may have lost the prefix. Other damage
-// to them is left to their readers, since it must not stop a store's only replica.
+// found from. If the two nearest keys on each side are in order, and none has lost the prefix, the search is right.
+// Other damage to them is left to their readers, since it must not stop a store's only replica.
 func (d *disk) checkSeek(prefix, from string, missed bool) error {
 	for _, side := range []int{1, -1} {
 		cursor, nearer := d.keys.Cursor(), []byte(from)
@@ -124,7 +124,7 @@ func (d *disk) checkSeek(prefix, from string, missed bool) error {
 		for i := 0; i < 2 && k != nil; i++ {
 			order := bytes.Compare(k, nearer)
 			if order != side && (order != 0 || missed || side < 0 || i > 0) {
-				return fmt.Errorf("%w: keys: a search for %q meets %q", ErrDamaged, from, k)
+				return d.checkAbsent(prefix, missed)
 			}
 			if hasLost(prefix, k, sealed) {
 				if _, err := unseal(k, sealed); err != nil {
@@ -135,6 +135,21 @@ func (d *disk) checkSeek(prefix, from string, missed bool) error {
 			nearer = k
 			k, sealed = step()
 		}
+	}
+	return nil
+}
+
+// checkAbsent reads all keys, and fails if one has or had the prefix. With whole, a longer key does not count.
+func (d *disk) checkAbsent(prefix string, whole bool) error {
+	cursor, n := d.keys.Cursor(), uint64(0)
+	for k, sealed := cursor.First(); k != nil && n <= d.st.keys; k, sealed = cursor.Next() {
+		n++
+		if (!whole || len(k) == len(prefix)) && (bytes.HasPrefix(k, []byte(prefix)) || hasLost(prefix, k, sealed)) {
+			return fmt.Errorf("%w: keys: those around %q are out of order", ErrDamaged, prefix)
+		}
+	}
+	if n != d.st.keys {
+		return fmt.Errorf("%w: keys: they are out of order, and not the %d that the state counts", ErrDamaged, d.st.keys)
 	}
 	return nil
 }

@@ -253,7 +253,8 @@ func TestKeysModel(t *testing.T) {
 }
 
 // TestAFlippedBitHidesNoKey flips each bit of each key's name in the file. Neither that key nor another may then seem
-// to be absent, in a lookup or a scan.
+// to be absent, in a lookup or a scan. Keys that never existed are still absent, or a write to any new stream could
+// stop a store's only replica.
 func TestAFlippedBitHidesNoKey(t *testing.T) {
 	names := []string{"a-first", "m-one", "m-three", "m-two", "z-last"}
 	path := filepath.Join(t.TempDir(), "keys.db")
@@ -285,7 +286,13 @@ func TestAFlippedBitHidesNoKey(t *testing.T) {
 				t.Fatal(err)
 			}
 			use(false, func(tx *bolt.Tx) error {
-				v, found := &readTx{disk: &disk{keys: tx.Bucket(bucketKeys)}}, 0
+				v, found := &readTx{disk: &disk{keys: tx.Bucket(bucketKeys), st: state{keys: 5}}}, 0
+				for _, absent := range []string{"0", "b-new", "m-new", "m-tenth", "n-new", "zz"} {
+					_, err := v.key(absent)
+					if err = errors.Join(err, v.scan(absent, "", nil)); err != nil {
+						t.Errorf("with bit %d of %s, %s cannot be looked up: %v", bit, flipped, absent, err)
+					}
+				}
 				for _, name := range names {
 					if value, err := v.key(name); value == nil && !errors.Is(err, ErrDamaged) {
 						t.Errorf("bit %d of %s hides %s: %v", bit, flipped, name, err)
