@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 
+	bolt "go.etcd.io/bbolt"
+
 	"github.com/quorate/quorate/internal/base/boltfile"
 )
 
@@ -197,6 +199,9 @@ func (l *checkpointFile) wipe() error {
 	l.viewing.Lock() // waits for readers of earlier commits
 	err := l.err()
 	l.viewing.Unlock()
+	if err == nil {
+		err = l.freeList()
+	}
 	if err != nil {
 		return err
 	}
@@ -211,6 +216,22 @@ func (l *checkpointFile) wipe() error {
 	})
 	if isUnreadable(err) {
 		return l.fail(err)
+	}
+	return err
+}
+
+// checkPages makes sure that wiping the free pages leaves nothing unused, and destroys nothing in use. Only the
+// checkpointer calls it.
+func (l *checkpointFile) checkPages() error {
+	err := l.view(func(tx *bolt.Tx) error {
+		pages, err := boltfile.PagesOf(tx)
+		if err != nil {
+			return err
+		}
+		return pages.Check(func() error { return nil })
+	})
+	if errors.Is(err, boltfile.ErrPages) {
+		return &CorruptError{Item: "file", Detail: err.Error() + "; treat this node's disk as lost, and replace it"}
 	}
 	return err
 }

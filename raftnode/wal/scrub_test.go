@@ -2,6 +2,7 @@ package wal
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -189,5 +190,31 @@ func TestScrubLeavesNothing(t *testing.T) {
 	succeed(t, other.Close())
 	if got := holds(t, l, GroupID{99, 1}); !same(got, want) {
 		t.Errorf("another group has %v, wanted %v", got, want)
+	}
+}
+
+func TestScrubRefusesAWrongFreeList(t *testing.T) {
+	t.Parallel()
+	cfg := Config{Path: filepath.Join(t.TempDir(), "raft.db"), NodeID: "n", OnFatal: func(err error) { t.Error(err) }}
+	l, err := OpenSegments(cfg)
+	succeed(t, err)
+	s, err := l.Open(GroupID{1, 1})
+	succeed(t, err)
+	succeed(t, s.StoreLog(&raft.Log{Index: 1, Term: 1, Data: bytes.Repeat([]byte("SECRET"), 5000)}))
+	succeed(t, errors.Join(l.Scrub(), s.DeleteRange(1, 1), l.Scrub(), s.Close(), l.Close()))
+	file, err := os.ReadFile(cfg.Path)
+	succeed(t, err)
+	order, size := binary.NativeEndian, os.Getpagesize()
+	for _, meta := range []int{0, size} {
+		if list := file[size*int(order.Uint64(file[meta+48:])):]; order.Uint16(list[10:]) > 0 {
+			order.PutUint16(list[10:], order.Uint16(list[10:])-1) // its count
+		}
+	}
+	succeed(t, os.WriteFile(cfg.Path, file, 0o600))
+	l, err = OpenSegments(cfg)
+	succeed(t, err)
+	defer l.Close()
+	if err := l.Scrub(); !errors.Is(err, ErrCorrupt) {
+		t.Errorf("the scrub of a file that has lost a page: %v", err)
 	}
 }

@@ -204,7 +204,8 @@ func TestNoErasureIsProvedAmongKeysOutOfOrder(t *testing.T) {
 }
 
 // TestNoErasureIsProvedBesideDamagedHeaders flips bits in the headers, elements and keys of the pages of
-// snapshots and bodies. An erasure that is proved leaves nothing of its stream, and destroys nothing else.
+// snapshots and bodies, and in the free list. An erasure that is proved leaves nothing of its stream, and destroys
+// nothing else.
 func TestNoErasureIsProvedBesideDamagedHeaders(t *testing.T) {
 	const person = "o13-a-person-whose-name-is-long!"
 	sound, random, data := openOnDisk(t, "a"), rand.New(rand.NewPCG(1, 2)), []byte(person)
@@ -216,16 +217,19 @@ func TestNoErasureIsProvedBesideDamagedHeaders(t *testing.T) {
 		c.Events[0].Data = text
 		mustApply(t, sound, c)
 		carry(t, sound, &SnapshotChange{Op: SnapshotPut, Stream: c.Stream, Time: testTime, Data: text})
+		if i%7 == 6 { // leaves copies in free pages
+			succeed(t, sound.Flush())
+		}
 	}
 	succeed(t, sound.Flush())
 	var file bytes.Buffer
 	var spots []int
 	succeed(t, sound.db.View(func(tx *bolt.Tx) error {
 		_, err := tx.WriteTo(&file)
-		// A flush rewrites the pages of keys before any check, and bbolt then believes their overflow.
-		spots = slices.DeleteFunc(spotsOfHeaders(file.Bytes(), int(tx.Bucket(bucketKeys).Root())),
-			func(at int) bool { return at%4096 == 12 })
-		spots = append(spots, spotsOfHeaders(file.Bytes(), int(tx.Bucket(bucketBodies).Root()))...)
+		for _, name := range [][]byte{bucketKeys, bucketBodies} {
+			spots = append(spots, spotsOfHeaders(file.Bytes(), int(tx.Bucket(name).Root()))...)
+		}
+		spots = append(spots, spotsOfFreeList(t, tx, file.Bytes())...)
 		return err
 	}))
 	cfg, proved := sound.cfg, 0
@@ -256,6 +260,20 @@ func TestNoErasureIsProvedBesideDamagedHeaders(t *testing.T) {
 	if proved < 20 || len(spots)-proved < 20 {
 		t.Errorf("%d of %d erasures were proved", proved, len(spots))
 	}
+}
+
+// spotsOfFreeList returns where the free list has its count, and the low bytes of its ids.
+func spotsOfFreeList(t *testing.T, tx *bolt.Tx, file []byte) []int {
+	at := 4096 * int(binary.LittleEndian.Uint64(file[48:])) // WriteTo has made both meta pages alike
+	info, err := tx.Page(at / 4096)
+	if err != nil || info.Type != "freelist" || info.Count < 2 {
+		t.Fatalf("the free list is %+v: %v", info, err)
+	}
+	spots := []int{at + 10}
+	for i := range info.Count {
+		spots = append(spots, at+16+8*i)
+	}
+	return spots
 }
 
 // spotsOfHeaders returns where the pages below one have their overflow, their elements' flags, and their keys.

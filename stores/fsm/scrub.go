@@ -143,7 +143,9 @@ func (s *Scrub) Step() (did Scavenged, err error) {
 	case s.unnamed < s.Erasures:
 		err = s.unname()
 	default:
-		err = s.wipe()
+		if err = f.checkFreeList(); err == nil {
+			err = s.wipe()
+		}
 	}
 	did.More = !s.wiped
 	return did, err

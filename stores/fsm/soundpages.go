@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 
@@ -29,6 +30,21 @@ func checkNear(b *bolt.Bucket, ranges []boltfile.Keys) error {
 		return fmt.Errorf("%w: %w", errLeftAlone, err)
 	}
 	return err
+}
+
+// checkFreeList makes sure that wiping the free pages leaves nothing unused, and destroys nothing in use. Flushes
+// continue meanwhile.
+func (f *FSM) checkFreeList() error {
+	release, err := f.acquire()
+	if err != nil {
+		return err
+	}
+	defer release()
+	tx, err := beginChecked(f.db, &f.flushing, (*boltfile.Pages).CheckFreeList, f.interrupted(context.Background()))
+	if err != nil {
+		return err
+	}
+	return tx.Rollback()
 }
 
 func only(key []byte) boltfile.Keys { return boltfile.Keys{First: key, Last: key} }

@@ -8,6 +8,8 @@ import (
 	"slices"
 
 	bolt "go.etcd.io/bbolt"
+
+	"github.com/quorate/quorate/internal/base/boltfile"
 )
 
 const sumsBytes = 8 << 20
@@ -61,7 +63,7 @@ func (f *FSM) checkPages(stop func() error) error {
 		return err
 	}
 	defer release()
-	tx, err := beginChecked(f.db, &f.flushing, stop)
+	tx, err := beginChecked(f.db, &f.flushing, (*boltfile.Pages).Check, stop)
 	if err != nil {
 		return err
 	}

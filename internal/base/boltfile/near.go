@@ -2,7 +2,6 @@ package boltfile
 
 import (
 	"bytes"
-	"fmt"
 	"slices"
 	"sort"
 
@@ -57,19 +56,10 @@ func (n nearby) check(id uint64, at place, depth int) error {
 		}
 	}
 	if !ok || depth > maxDepth || len(page)-size >= int(n.meta.pageSize) {
-		return fmt.Errorf("%w: page %d is malformed, or its keys are out of order", ErrPages, id)
+		return errMalformed(id)
 	}
 	for i, e := range all {
-		child := place{bounds{e.key, at.own.high}, at.wide}
-		if i > 0 {
-			child.wide.low = all[i-1].key
-		}
-		if i+1 < len(all) {
-			child.own.high = all[i+1].key
-		}
-		if i+2 < len(all) {
-			child.wide.high = all[i+2].key
-		}
+		child := place{at.own.around(all, i, 0), at.wide.around(all, i, 1)}
 		if e.branch && (n.ranges == nil || child.wide.meet(n.ranges)) {
 			if err := n.check(e.child, child, depth+1); err != nil {
 				return err
@@ -96,6 +86,17 @@ func (b bounds) elements(page []byte) (all []element, ok bool) {
 		ok = bytes.Compare(all[i].key, b.low) >= 0 && (next == nil || bytes.Compare(all[i].key, next) < 0)
 	}
 	return all, ok
+}
+
+// around returns the bounds of a branch's child i together with n neighbours on each side. b are those of the branch.
+func (b bounds) around(all []element, i, n int) bounds {
+	if i >= n {
+		b.low = all[i-n].key
+	}
+	if i+n+1 < len(all) {
+		b.high = all[i+n+1].key
+	}
+	return b
 }
 
 // meet reports whether a key of the ranges is within the bounds.

@@ -52,12 +52,31 @@ const (
 // own Tx.Check cannot run concurrently with writers, and ends the process at a stray pointer.
 //
 // stop is called for each page, and its error ends the check.
-func (p *Pages) Check(stop func() error) error {
-	w := walk{Pages: p, stop: stop, seen: make([]bool, p.meta.pages), left: p.meta.pages - 2}
-	if _, err := w.claim(uint64(p.meta.freeList)); err != nil {
+func (p *Pages) Check(stop func() error) error { return (&walk{Pages: p, stop: stop}).run() }
+
+// CheckFreeList returns ErrPages unless the free list has exactly the pages that no tree uses. Unlike Check, it reads
+// the branches and few leaves: about one page in a hundred, and one for each leaf that is longer than a page.
+// Top-level buckets must have no buckets.
+func (p *Pages) CheckFreeList(stop func() error) error {
+	return (&walk{Pages: p, stop: stop, skims: true}).run()
+}
+
+// walk is one run of Check or CheckFreeList.
+type walk struct {
+	*Pages
+	stop   func() error
+	skims  bool
+	seen   []bool
+	left   int64    // pages that were not seen yet
+	unread []uint64 // leaves that were seen without their overflow pages
+}
+
+func (w *walk) run() error {
+	w.seen, w.left = make([]bool, w.meta.pages), w.meta.pages-2
+	if _, err := w.claim(uint64(w.meta.freeList)); err != nil {
 		return err
 	}
-	free, err := freePages(bytes.NewReader(p.data), p.meta)
+	free, err := freePages(bytes.NewReader(w.data), w.meta)
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrPages, err)
 	}
@@ -66,21 +85,20 @@ func (p *Pages) Check(stop func() error) error {
 			return err
 		}
 	}
-	if err := w.tree(p.root, nil, nil); err != nil {
+	if _, err := w.tree(w.root, bounds{}, false); err != nil {
 		return err
+	}
+	for _, id := range w.unread {
+		if id+1 < uint64(len(w.seen)) && !w.seen[id+1] {
+			if _, err := w.overflow(id); err != nil {
+				return err
+			}
+		}
 	}
 	if w.left != 0 {
 		return fmt.Errorf("%w: %d pages are neither free nor in use", ErrPages, w.left)
 	}
 	return nil
-}
-
-// walk is one run of Check.
-type walk struct {
-	*Pages
-	stop func() error
-	seen []bool
-	left int64 // pages that were not seen yet
 }
 
 func (w *walk) see(id uint64) error {
@@ -95,6 +113,14 @@ func (w *walk) see(id uint64) error {
 // claim marks a page and its overflow pages as seen, and returns them.
 func (w *walk) claim(id uint64) ([]byte, error) {
 	if err := w.see(id); err != nil {
+		return nil, err
+	}
+	return w.overflow(id)
+}
+
+// overflow is claim for a page that is marked already.
+func (w *walk) overflow(id uint64) ([]byte, error) {
+	if err := w.stop(); err != nil {
 		return nil, err
 	}
 	page := w.page(id)
@@ -123,42 +149,46 @@ func (p *Pages) page(id uint64) []byte {
 	return page[:length*size]
 }
 
-// tree checks the tree below a page, whose keys are at least low and, unless it is nil, below high.
-func (w *walk) tree(id uint64, low, high []byte) error {
-	if err := w.stop(); err != nil {
-		return err
-	}
+// tree checks the tree below a page, and reports whether the page is a leaf. skim means that the contents of leaves
+// do not matter.
+func (w *walk) tree(id uint64, keys bounds, skim bool) (isLeaf bool, err error) {
 	page, err := w.claim(id)
 	if err != nil {
-		return err
+		return false, err
 	}
-	return w.node(id, page, low, high)
+	if isLeaf = binary.NativeEndian.Uint16(page[8:]) == flagLeaf; isLeaf && skim {
+		return true, nil
+	}
+	return isLeaf, w.node(id, page, keys, skim)
 }
 
-func (w *walk) node(id uint64, page, low, high []byte) error {
-	all, ok := bounds{low, high}.elements(page)
+func (w *walk) node(id uint64, page []byte, keys bounds, skim bool) error {
+	all, ok := keys.elements(page)
 	if !ok {
-		return fmt.Errorf("%w: page %d is malformed, or its keys are out of order", ErrPages, id)
+		return errMalformed(id)
 	}
+	leaves := false // all children of a branch are leaves, or none is
 	for i, e := range all {
-		next := high
-		if i+1 < len(all) {
-			next = all[i+1].key
-		}
 		var err error
 		switch {
+		case leaves && skim:
+			err, w.unread = w.see(e.child), append(w.unread, e.child)
 		case e.branch:
-			err = w.tree(e.child, e.key, next)
+			leaves, err = w.tree(e.child, keys.around(all, i, 0), skim)
 		case e.child != 0:
-			err = w.tree(e.child, nil, nil)
-		case e.inline != nil:
-			err = w.node(id, e.inline, nil, nil)
+			_, err = w.tree(e.child, bounds{}, w.skims)
+		case e.inline != nil && !w.skims:
+			err = w.node(id, e.inline, bounds{}, false)
 		}
 		if err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+func errMalformed(id uint64) error {
+	return fmt.Errorf("%w: page %d is malformed, or its keys are out of order", ErrPages, id)
 }
 
 // element is an entry of a branch or leaf page: a key, and the child page or bucket that it leads to.
