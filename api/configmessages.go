@@ -49,6 +49,10 @@ func checkSameAs(same []SameAs) *Error {
 			return ErrBadRequest.With("same_as[%d]: incarnation %d is out of range; 1 to %d",
 				i, s.Incarnation, maxIncarnation-1)
 		}
+		if len(s.Cluster) > MaxStoreName {
+			return ErrTooLarge.With("same_as[%d]: cluster has %d bytes; at most %d are allowed",
+				i, len(s.Cluster), MaxStoreName)
+		}
 	}
 	return nil
 }
@@ -248,6 +252,18 @@ func (n *NodeNames) UnmarshalJSON(raw []byte) error {
 type SameAs struct {
 	Incarnation uint64 `json:"incarnation"` // the incarnation of the store that was backed up
 	Position    uint64 `json:"position"`    // the position up to which both stores have the same events
+	// Cluster is the id of the cluster of the store that was backed up, if it is known.
+	Cluster string `json:"cluster,omitempty"`
+}
+
+// Matches reports whether both can name the same store and position.
+func (s SameAs) Matches(other SameAs) bool {
+	return s.Incarnation == other.Incarnation && s.Position == other.Position && s.MayBeFrom(other.Cluster)
+}
+
+// MayBeFrom reports whether s names the cluster, or either is unknown.
+func (s SameAs) MayBeFrom(cluster string) bool {
+	return s.Cluster == cluster || s.Cluster == "" || cluster == ""
 }
 
 // ConfigPutRequest creates a store or changes its options.

@@ -40,6 +40,9 @@ type RestoreOptions struct {
 	// again at the first event if the store has another name than the backup's, if it replaces a store that was erased,
 	// or if they were retired. The others keep their positions.
 	Subscriptions func(restarted, kept []string)
+	// Unlisted is called for each subscription that has followed the erasures of the original store, but is younger
+	// than the point that is restored. Proofs of erasures do not wait for it until its consumer creates it again.
+	Unlisted func(subscription string)
 	// OptionDropped is called for each of the options "nodes", "replicas", "leaders" and "readers" that
 	// the store was created without, because it does not fit the cluster.
 	OptionDropped func(option string, why *api.Error)
@@ -81,7 +84,7 @@ func (c *Client) Restore(ctx context.Context, store string, b *Backup, o Restore
 		return fmt.Errorf("restore into %s: %w", store, err)
 	}
 	if err = c.Store(store).restartFollowers(ctx, b, r.restarted, o); err == nil {
-		err = c.Store(store).registerFollowers(ctx, &b.Header)
+		err = c.Store(store).registerFollowers(ctx, &b.Header, o)
 	}
 	if err != nil {
 		return fmt.Errorf("store %s is restored, but its consumers may miss events or erasures; "+
@@ -98,7 +101,15 @@ func (c *Client) createFor(ctx context.Context, empty *api.StoreRecord, b *Backu
 	if err != nil {
 		return err
 	}
-	_, err = c.CreateStore(ctx, empty.Store, api.ConfigPutRequest{Options: &empty.Options, SameAs: same})
+	put := api.ConfigPutRequest{Options: &empty.Options, SameAs: same}
+	_, err = c.CreateStore(ctx, empty.Store, put)
+	// Compat 0.4.0: its nodes do not know the field.
+	if errors.Is(err, api.ErrBadRequest) && strings.Contains(err.Error(), `unknown field "cluster"`) {
+		for i := range same {
+			same[i].Cluster = ""
+		}
+		_, err = c.CreateStore(ctx, empty.Store, put)
+	}
 	var why *api.Error
 	if !errors.As(err, &why) || !errors.Is(why, api.ErrBadRequest) && !errors.Is(why, api.ErrUnknownNode) {
 		return err
@@ -136,7 +147,7 @@ func withoutRefused(options api.StoreOptions, why *api.Error) (rest api.StoreOpt
 // restore, which proves that no client has written to the store and prevents later writes. If the user may
 // restore but not create stores, the store is left as it is.
 func (c *Client) renew(ctx context.Context, record *api.StoreRecord, b *Backup, o RestoreOptions) error {
-	if n := len(record.SameAs); n > 0 && record.SameAs[n-1] == b.origin() {
+	if n := len(record.SameAs); n > 0 && record.SameAs[n-1].Matches(b.origin()) {
 		return nil
 	}
 	if c.mayNot(ctx, api.Subject{Store: api.ConfigStore, Class: api.ClassWrite, Verb: "delete", Name: record.Store}) {
@@ -163,7 +174,7 @@ func (c *Client) renew(ctx context.Context, record *api.StoreRecord, b *Backup, 
 
 // origin identifies the store that was backed up, up to the backup's position.
 func (b *Backup) origin() api.SameAs {
-	return api.SameAs{Incarnation: b.Header.Incarnation, Position: b.Summary.Position}
+	return api.SameAs{Incarnation: b.Header.Incarnation, Position: b.Summary.Position, Cluster: b.Header.Cluster}
 }
 
 // sameAs returns the history that the restored store will share with the stores that the backup comes from.
@@ -191,7 +202,8 @@ func (c *Client) sameAs(ctx context.Context, empty *api.StoreRecord, b *Backup) 
 	})
 	if cluster != b.Header.Cluster {
 		same = same[max(0, len(same)+1-api.MaxSameAs):]
-		same = slices.Insert(same, 0, incarnationLeap(slices.Max(append(used, b.Header.Incarnation))))
+		leap := incarnationLeap(slices.Max(append(used, b.Header.Incarnation)))
+		same = slices.Insert(same, 0, api.SameAs{Incarnation: leap, Cluster: b.Header.Cluster})
 	}
 	return same, nil
 }
@@ -210,12 +222,12 @@ func (c *Client) changesOf(ctx context.Context, store string) (all []api.ConfigE
 	}
 }
 
-// incarnationLeap returns an entry that claims no events, and only raises the new store's incarnation. Clusters do not
+// incarnationLeap is for an entry that claims no events, and only raises the new store's incarnation. Clusters do not
 // know of each other, so without it, all that restore a backup would number their different stores alike. The leap is
 // small enough for the result to fit 32 bits after a thousand moves.
-func incarnationLeap(from uint64) api.SameAs {
+func incarnationLeap(from uint64) uint64 {
 	const least, most = 1 << 10, 1 << 21
-	return api.SameAs{Incarnation: from + least + rand.Uint64N(most-least)}
+	return from + least + rand.Uint64N(most-least)
 }
 
 func (r *restorer) run(ctx context.Context) error {

@@ -158,8 +158,11 @@ func (x Catalogue) IsRestored() bool {
 // followers, and the later store of an erased name.
 func (x Catalogue) IsRestoring() bool {
 	version, err := x.s.store.Load().LastVersion(originStream)
-	return version >= 0 && version%2 == 0 || err != nil
+	return beginsRestore(version) || err != nil
 }
+
+// beginsRestore reports whether the version of originStream is that of a restore's beginning.
+func beginsRestore(version int64) bool { return version >= 0 && version%2 == 0 }
 
 // begin keeps a restore out of a cluster that is in use for something else.
 func (x Catalogue) begin(ctx context.Context, origin string) *api.Error {
@@ -177,7 +180,7 @@ func (x Catalogue) begin(ctx context.Context, origin string) *api.Error {
 func (x Catalogue) setRestoring(restoring bool, e api.NewEvent) *api.Error {
 	config := x.s.store.Load()
 	version, err := config.LastVersion(originStream)
-	if err != nil || restoring == (version >= 0 && version%2 == 0) {
+	if err != nil || restoring == beginsRestore(version) {
 		return api.AsError(err)
 	}
 	_, refused := config.Append(&replica.Append{Stream: originStream, Expected: version, Events: []api.NewEvent{e}})

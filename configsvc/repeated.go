@@ -58,5 +58,5 @@ func (c *change) madeBy(kind string, p *api.StorePut) bool {
 		options = *p.Options
 	}
 	return (c.Options == options || kind == Updated && p.Options == nil) &&
-		(len(p.SameAs) == 0 || slices.Equal(c.SameAs, p.SameAs))
+		(len(p.SameAs) == 0 || slices.EqualFunc(c.SameAs, p.SameAs, api.SameAs.Matches))
 }

@@ -74,7 +74,7 @@ func (s *Service) put(
 	if err := s.checkNames(options, old, exists); err != nil {
 		return "", change{}, err
 	}
-	if exists && len(p.SameAs) > 0 && !slices.Equal(p.SameAs, old.sameAs) {
+	if exists && len(p.SameAs) > 0 && !slices.EqualFunc(p.SameAs, old.sameAs, api.SameAs.Matches) {
 		return "", change{}, api.ErrBadRequest.With("same_as applies to a new store, and this one exists; " +
 			"delete it first, or leave same_as out")
 	}

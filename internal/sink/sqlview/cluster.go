@@ -36,7 +36,7 @@ func (s *session) inOwnCluster(ctx context.Context) (bool, error) {
 func (s *session) takeCluster(ctx context.Context) error {
 	err := s.db.transact(ctx, func() error { return s.lease().renew(ctx, s.record) }, func() error {
 		return s.db.exec(ctx, `update quorate.views set cluster = $2 where id = $1`, s.record.ID, s.cluster.id)
-	})
+	}, func() error { return s.unmarkOutdated(ctx) })
 	if err == nil {
 		s.record.Cluster = s.cluster.id
 	}
@@ -93,7 +93,7 @@ func (o *oneStore) isRestored(ctx context.Context, position uint64) bool {
 	defer cancel()
 	store, err := o.Client.StoreRecord(ctx, o.Store)
 	return err == nil && slices.ContainsFunc(store.SameAs, func(s api.SameAs) bool {
-		return s.Incarnation == o.record.Incarnation && s.Position >= position
+		return s.Incarnation == o.record.Incarnation && s.Position >= position && s.MayBeFrom(o.record.Cluster)
 	})
 }
 
@@ -131,29 +131,60 @@ func (m *manyStores) enterCluster(ctx context.Context, empty bool) error {
 	return m.checkCluster(ctx)
 }
 
-// inSuccessor reports whether the cluster that inOwnCluster has found was restored from a backup of the view's.
-func (s *session) inSuccessor() bool {
-	return s.cluster.origin != "" && s.cluster.origin == s.record.Cluster
+// inSuccessor reports whether the cluster that inOwnCluster has found was restored from a backup of the view's, or has
+// one of the view's stores from such a backup.
+func (s *session) inSuccessor(ctx context.Context) bool {
+	if own := s.record.Cluster; own == "" || s.cluster.origin == own {
+		return own != ""
+	}
+	ctx, cancel := context.WithTimeout(ctx, s.Timeout)
+	defer cancel()
+	stores, _ := s.Client.Stores(ctx) // the view stops either way, and its next start asks again
+	return slices.ContainsFunc(stores, func(r api.StoreRecord) bool {
+		return api.MatchStore(s.Store, r.Store) &&
+			slices.ContainsFunc(r.SameAs, func(same api.SameAs) bool { return same.Cluster == s.record.Cluster })
+	})
+}
+
+// isErasedInSuccessor reports whether the view's store, or a later one of its name, is erased in a cluster that was
+// restored as a whole from the view's.
+func (o *oneStore) isErasedInSuccessor(ctx context.Context) bool {
+	if o.cluster.origin == "" || o.cluster.origin != o.record.Cluster {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, askFor)
+	defer cancel()
+	proof, err := o.Client.StoreErased(ctx, o.Store, api.StoreErasedRequest{ListOnly: true})
+	return err == nil && proof.Erasure.Incarnation >= o.record.Incarnation
 }
 
 // stopInSuccessor is for a view that cannot continue in a restored cluster, while its tables stay in use. Proofs must
-// list it, and quorate.wait_for must not take the new positions for those of the tables.
-func (m *manyStores) stopInSuccessor(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, m.Timeout)
-	defer cancel()
+// list it.
+func (m *manyStores) stopInSuccessor(ctx context.Context, why error) error {
 	if m.Report {
-		report := m.rebuiltReport()
-		report.Rebuilt = false
-		_, err := m.Client.ReportFollower(ctx, m.Name, report)
+		ctx, cancel := context.WithTimeout(ctx, m.Timeout)
+		defer cancel()
+		_, err := m.Client.ReportFollower(ctx, m.Name, api.FollowerReport{Resumes: true, FollowerSpec: m.followerSpec()})
 		m.Monitor.Reported(err)
 	}
-	if !m.upgraded {
+	return outdatedStore(why.Error())
+}
+
+// markOutdated keeps quorate.wait_for from taking the store's positions for those of the tables. A mark that is due to
+// another cluster holds for all stores, and only until the view is in its own again: the other may be a mere copy.
+func (s *session) markOutdated(ctx context.Context) error {
+	if s.cluster.id != "" && s.record.Cluster != "" && s.cluster.id != s.record.Cluster {
+		return s.db.exec(ctx, `update quorate.views set outdated = '{}' where id = $1`, s.record.ID)
+	}
+	return s.db.exec(ctx, `update quorate.views set outdated = array[incarnation, position] where id = $1`, s.record.ID)
+}
+
+// unmarkOutdated removes a mark that is due to another cluster.
+func (s *session) unmarkOutdated(ctx context.Context) error {
+	if !s.upgraded {
 		return nil
 	}
-	return m.db.transact(ctx, func() error { return m.holdRecord(ctx) }, func() error {
-		return m.db.exec(ctx, `update quorate.positions set outdated = array[incarnation, position] where view = $1`,
-			m.record.ID)
-	})
+	return s.db.exec(ctx, `update quorate.views set outdated = null where id = $1 and outdated = '{}'`, s.record.ID)
 }
 
 // Destination identifies the database to the cluster, which tells views of one name apart by it. A physical copy

@@ -2,7 +2,7 @@
 -- so each names the checkpoint for which it holds.
 alter table quorate.views
   add column if not exists history text not null default '', -- "incarnation position history"
-  add column if not exists outdated bigint[], -- the incarnation and position at which the store was found to lack applied events
+  add column if not exists outdated bigint[], -- the incarnation and position at which the store was found to lack applied events; empty if that was in another cluster
   add column erased_time bigint[]; -- the incarnation, number and Unix microseconds of the erasure at the mark
 alter table quorate.positions add column if not exists history text not null default '',
   add column if not exists outdated bigint[], add column erased_time bigint[];
@@ -21,10 +21,10 @@ begin
     raise 'a position belongs to one store; give its name instead of the pattern %', store;
   end if;
   loop
-    select v.position, v.outdated = array[v.incarnation, v.position] or v.incarnation < wanted into reached, earlier
+    select v.position, v.outdated in ('{}', array[v.incarnation, v.position]) or v.incarnation < wanted into reached, earlier
     from quorate.views v where v.store = wait_for.store and v.name = wait_for.view and not v.rebuilding;
     if not found then
-      select min(coalesce(p.position, 0)), bool_or(p.outdated = array[p.incarnation, p.position] or p.incarnation < wanted)
+      select min(coalesce(p.position, 0)), bool_or(v.outdated = '{}' or p.outdated = array[p.incarnation, p.position] or p.incarnation < wanted)
       into reached, earlier from quorate.views v
       left join lateral (select * from quorate.positions p where p.view = v.id and p.store = wait_for.store offset 0) p on true
       where wait_for.store like replace(replace(v.store, '_', E'\\_'), '*', '%') and v.name = wait_for.view and not v.rebuilding;

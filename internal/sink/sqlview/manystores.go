@@ -58,8 +58,8 @@ func newManyStores(s *session) *manyStores {
 
 func (m *manyStores) follow(ctx context.Context) error {
 	err := m.read(ctx, (*client.Views).Run)
-	if errors.As(err, new(otherCluster)) && m.inSuccessor() {
-		return errors.Join(err, m.stopInSuccessor(ctx))
+	if errors.As(err, new(otherCluster)) && m.inSuccessor(ctx) {
+		return m.stopInSuccessor(ctx, err)
 	}
 	return err
 }

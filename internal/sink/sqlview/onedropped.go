@@ -31,7 +31,7 @@ func (o *oneStore) drop(ctx context.Context) error {
 			func() error { return o.dropStaleRebuild(ctx) })
 	}
 	if o.record.Position > 0 {
-		if err := o.checkCluster(ctx); err != nil {
+		if err := o.checkCluster(ctx); err != nil && !o.isErasedInSuccessor(ctx) {
 			return err
 		}
 	}

@@ -46,7 +46,7 @@ func newOneStore(s *session) *oneStore {
 func (o *oneStore) follow(ctx context.Context) error {
 	if o.File.follows(api.DroppedType) {
 		err := o.followThroughDrops(ctx)
-		if errors.As(err, new(otherCluster)) && o.inSuccessor() {
+		if errors.As(err, new(otherCluster)) && o.inSuccessor(ctx) {
 			return o.stopOutdated(ctx, outdatedStore(err.Error()))
 		}
 		return err

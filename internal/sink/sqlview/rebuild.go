@@ -77,10 +77,14 @@ func (j *Job) report(
 }
 
 func (s *session) rebuiltReport() api.FollowerReport {
-	return api.FollowerReport{Resumes: true, Rebuilt: true, FollowerSpec: api.FollowerSpec{
+	return api.FollowerReport{Resumes: true, Rebuilt: true, FollowerSpec: s.followerSpec()}
+}
+
+func (s *session) followerSpec() api.FollowerSpec {
+	return api.FollowerSpec{
 		Stores: s.Store, View: true, Destination: s.destination,
 		Erasures: s.File.follows(api.ErasedType), Dropped: s.File.follows(api.DroppedType),
-	}}
+	}
 }
 
 // reportAcross registers the view of a pattern. It reports only to the unfinished stores, and so wakes no other.

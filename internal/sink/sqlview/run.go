@@ -58,7 +58,7 @@ func (s *session) run(ctx context.Context) error {
 	}
 	r, err := s.newReader(ctx)
 	if err == nil {
-		err = s.db.transact(ctx, func() error { return s.setError(ctx, "") })
+		err = s.forgetStop(ctx)
 	}
 	if err == nil {
 		defer s.watchErasedStores(ctx)()
@@ -92,6 +92,20 @@ func (s *session) adopt(ctx context.Context) (err error) {
 	return nil
 }
 
+// forgetStop removes what stopped has saved, except for a mark that may still hold.
+func (s *session) forgetStop(ctx context.Context) error {
+	own, err := s.inOwnCluster(ctx)
+	if err != nil {
+		return err
+	}
+	return s.db.transact(ctx, func() error { return s.setError(ctx, "") }, func() error {
+		if !own {
+			return nil
+		}
+		return s.unmarkOutdated(ctx)
+	})
+}
+
 // stopped saves the reason why the view has stopped, for quorate view status and quorate.wait_for, and returns it.
 func (s *session) stopped(ctx context.Context, why error) error {
 	if lasts(why) && ctx.Err() == nil {
@@ -101,7 +115,7 @@ func (s *session) stopped(ctx context.Context, why error) error {
 			if !s.upgraded || !keepsEarlier(why) {
 				return nil
 			}
-			return s.db.exec(ctx, `update quorate.views set outdated = array[incarnation, position] where id = $1`, s.record.ID)
+			return s.markOutdated(ctx)
 		})
 	}
 	return why

@@ -47,6 +47,18 @@ func TestARestoreToATimeKeepsLaterFollowers(t *testing.T) {
 	p.awaits("t-1", "crm")
 }
 
+func TestARestoreToATimeNamesALaterSubscription(t *testing.T) {
+	p := startRestoredProofs(t)
+	out := p.Paste(`quorate backup --all log --keep-for 1d; date '+%F %T.%6N' > then; nats ` + fetchAsCRM +
+		`quorate subscription create t-1 mailer; nats req es.t-1.write.subscription.fetch.mailer '{"erasures":true}'
+		quorate backup --all log; quorate $NEW restore --all log --up-to "$(cat then)" 2>&1`)
+	if !strings.Contains(out, "subscription mailer is younger") || strings.Contains(out, "subscription crm") {
+		t.Errorf("the restore says %s", out)
+	}
+	p.PasteSaying(`quorate store delete t-1; quorate restore t-1 log --up-to "$(cat then)" 2>&1`,
+		"subscription mailer is younger")
+}
+
 func TestAFollowerWithoutItsUserCountsInTheStoresOfEachRun(t *testing.T) {
 	p := startRestoredProofs(t)
 	p.Paste(`quorate auth add crm --role writer --store 't-*'; nats --creds crm.creds ` + fetchAsCRM +

@@ -26,41 +26,91 @@ func patternOfAnotherCluster(s *viewShop) {
 	s.has(sumsByTenant, "1|10")
 }
 
-// viewsAheadOfARestoredCluster: views that are younger than the backup stop, and nothing claims that they follow.
-func viewsAheadOfARestoredCluster(s *viewShop) {
-	const rows = `create table people (store text, id text);
+const peopleOfStoresSQL = `create table people (store text, id text);
 -- on *
 insert into people select store, stream from event;
 -- on $erased
 delete from people using event where people.store = event.store and quorate.hash(people.id) = event.stream;
 -- on $dropped
 delete from people using event where people.store = event.store and event.position = 0;`
-	one, all, backup := s.file("one", rows), s.file("all", rows), filepath.Join(s.dir, "backup")
+
+// moveToNewCluster points the shop and its tenant at an empty cluster.
+func (s *viewShop) moveToNewCluster(t *viewShop) {
 	s.c = testcluster.Start(s.T, 1)
 	s.cl = s.c.Client()
-	t := s.tenant(1)
+	t.c, t.cl, t.store = s.c, s.cl, s.cl.Store(t.name)
+}
+
+func viewsAheadOfARestoredCluster(s *viewShop) { viewsAheadOfABackup(s, "--all") }
+func viewsAheadOfAMovedStore(s *viewShop)      { viewsAheadOfABackup(s, s.name+"-1") }
+
+// viewsAheadOfABackup: views that are younger than the backup stop, and nothing claims that they follow. Back in their
+// own cluster, they continue.
+func viewsAheadOfABackup(s *viewShop, what string) {
+	one, all := s.file("one", peopleOfStoresSQL), s.file("all", peopleOfStoresSQL)
+	backup := filepath.Join(s.dir, "backup")
+	s.moveToNewCluster(s)
+	t, own := s.tenant(1), s.c
 	t.add("a A 1")
-	s.quorate("backup", "--all", backup)
+	s.quorate("backup", what, backup)
 	t.add("b A 1")
 	t.view("rebuild", one, "--schema", "one").Ends(0)
 	s.tenants().view("rebuild", all).Ends(0)
 
-	s.c = testcluster.Start(s.T, 1)
-	s.cl = s.c.Client()
-	t.c, t.cl, t.store = s.c, s.cl, s.cl.Store(t.name)
-	s.quorate("restore", "--all", backup)
+	s.moveToNewCluster(t)
+	s.quorate("restore", what, backup)
 	t.erase("a")
 	t.view("run", one).Ends(1, "another cluster")
 	s.tenants().view("run", all).Ends(1, "another cluster")
 	s.has("select id from one.people", "b")
 	t.proves("one", api.FollowerUnknown)
 	t.proves("all", api.FollowerOwing)
+	waitFor := func(view string) string {
+		return fmt.Sprintf("select quorate.wait_for('%s', '%s', 2, '0s')", t.name, view)
+	}
 	for _, view := range []string{"one", "all"} {
-		_, err := s.try(fmt.Sprintf("select quorate.wait_for('%s', '%s', 2, '0s')", t.name, view))
-		if !strings.Contains(fmt.Sprint(err), "earlier store") {
+		if _, err := s.try(waitFor(view)); !strings.Contains(fmt.Sprint(err), "earlier store") {
 			s.Errorf("waiting for view %s at a position that was given out again: %v", view, err)
 		}
 	}
+
+	s.c, t.c = own, own
+	t.view("run", one).Says("caught up")
+	s.tenants().view("run", all).Says("caught up")
+	s.sql(waitFor("one"))
+	s.sql(waitFor("all"))
+}
+
+// viewOfAStoreErasedAfterARestore: the view's first start in the restored cluster comes after the erasure.
+func viewOfAStoreErasedAfterARestore(s *viewShop) {
+	file, backup := s.file("people", peopleOfStoresSQL), filepath.Join(s.dir, "backup")
+	s.moveToNewCluster(s)
+	t := s.tenant(1)
+	t.add("a A 1")
+	s.quorate("backup", "--all", backup)
+	t.view("rebuild", file).Ends(0)
+	s.moveToNewCluster(t)
+	s.quorate("restore", "--all", backup)
+	t.eraseStore()
+	t.view("run", file)
+	t.acknowledged("people")
+	s.has("select id from people", "")
+}
+
+// viewAndAnUnrelatedRestore: the other cluster's store has the view's name and incarnation, but is from a third one.
+func viewAndAnUnrelatedRestore(s *viewShop) {
+	file, backup := s.file("people", peopleSQL), filepath.Join(s.dir, "backup")
+	s.add("a A 1", "a A 2")
+	s.view("rebuild", file).Ends(0)
+	s.moveToNewCluster(s)
+	s.c.CreateStore(s.cl, s.name)
+	s.add("a A 1")
+	s.quorate("backup", s.name, backup)
+	s.moveToNewCluster(s)
+	s.quorate("restore", s.name, backup)
+	s.erase("a")
+	s.view("run", file).Ends(1)
+	s.has("select count(*) > 0 from people", "t")
 }
 
 // viewOfAnotherCluster: the view can move to another cluster only if that cluster has a copy of the store.
@@ -70,17 +120,12 @@ func viewOfAnotherCluster(s *viewShop) {
 		s.view("run", file).Ends(1, "another cluster")
 		s.has("select n from sums", "1")
 	}
-	move := func() {
-		s.c = testcluster.Start(s.T, 1)
-		s.cl = s.c.Client()
-		s.store = s.cl.Store(s.name)
-	}
 	s.add("a A 1")
 	s.view("rebuild", file).Ends(0)
 	plain := s.file("plain", sumsSQL+onErased)
 	s.view("rebuild", plain, "--schema", "plain").Ends(0)
 	s.quorate("backup", s.name, backup)
-	move()
+	s.moveToNewCluster(s)
 	refused() // the other cluster has no such store
 	s.c.CreateStore(s.cl, s.name)
 	s.add("b A 10", "a A 10")
@@ -91,7 +136,7 @@ func viewOfAnotherCluster(s *viewShop) {
 	s.eraseStore()
 	refused()
 
-	move()
+	s.moveToNewCluster(s)
 	s.quorate("restore", s.name, backup)
 	s.view("run", file).Says("caught up")
 	s.has("select n from sums", "1")
