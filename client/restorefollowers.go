@@ -33,26 +33,16 @@ func (s *Store) noteFollowers(ctx context.Context, h *BackupHeader) error {
 
 // registerFollowers makes the proofs of erasures wait for the backup's followers, before those have run again. A
 // copy under another name has none. It is safe to repeat.
-func (s *Store) registerFollowers(ctx context.Context, h *BackupHeader, o RestoreOptions) error {
+func (s *Store) registerFollowers(ctx context.Context, h *BackupHeader) error {
 	for i := 0; s.name == h.Store && i < len(h.Followers); i++ {
-		if listed, err := s.registerFollower(ctx, h.Followers[i]); err != nil {
+		asking, cancel := context.WithTimeout(ctx, askPatience)
+		_, err := s.AckErased(asking, h.Followers[i], api.ErasedAckRequest{})
+		cancel()
+		if err != nil && !errors.Is(err, api.ErrSubscriptionNotFound) {
 			return err
-		} else if !listed && o.Unlisted != nil {
-			o.Unlisted(h.Followers[i])
 		}
 	}
 	return s.registerViews(ctx, h)
-}
-
-func (s *Store) registerFollower(ctx context.Context, name string) (listed bool, _ error) {
-	ctx, cancel := context.WithTimeout(ctx, askPatience)
-	defer cancel()
-	_, err := s.AckErased(ctx, name, api.ErasedAckRequest{})
-	if !errors.Is(err, api.ErrSubscriptionNotFound) {
-		return true, err
-	}
-	subs, err := s.Subscriptions(ctx) // has the followers of patterns too
-	return slices.ContainsFunc(subs, func(sub api.SubscriptionInfo) bool { return sub.Name == name }), err
 }
 
 // registerViews is registerFollowers for the views that only the backup's cluster knows.

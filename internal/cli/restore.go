@@ -161,7 +161,6 @@ func (c *restoreCmd) restore(e *env, backup *client.Backup, o client.RestoreOpti
 		fmt.Fprintf(e.stderr, "quorate: created %s without --%s (%s); set it with quorate store update\n",
 			c.Store, option, why.Description)
 	}
-	o.Unlisted = func(subscription string) { fmt.Fprintln(e.stderr, "quorate:", restore.Unlisted(subscription)) }
 	var kept bool
 	o.IncarnationKept = func() { kept = true }
 	err = cl.Restore(e.ctx, c.Store, backup, o)

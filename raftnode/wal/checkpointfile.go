@@ -35,7 +35,7 @@ type checkpointFile struct {
 	viewing   sync.RWMutex          // held for reading by every read transaction; see wipe
 	failed    atomic.Pointer[error] // set once, to the error that made the file unusable
 	touched   atomic.Int64          // transactions since the pages were released last
-	freeList  func() error          // checkPages, done once; bbolt keeps the free list in memory
+	accounted bool                  // checkFreeList has passed; only the checkpointer uses it
 	failpoint func() error          // set by tests; called at the end of each update, which fails with its error
 }
 
@@ -54,9 +54,7 @@ func openCheckpointFile(cfg Config, onFatal func(error)) (*checkpointFile, error
 		return nil, errors.Join(fmt.Errorf("open raft log %s: %w", cfg.Path, err), db.Close())
 	}
 	cfg.Logger.Info("raft log open", "path", cfg.Path, "groups", groups)
-	l := &checkpointFile{path: cfg.Path, db: db, opened: time.Now(), onFatal: onFatal}
-	l.freeList = sync.OnceValue(l.checkPages)
-	return l, nil
+	return &checkpointFile{path: cfg.Path, db: db, opened: time.Now(), onFatal: onFatal}, nil
 }
 
 func openFile(cfg Config) (db *bolt.DB, err error) {

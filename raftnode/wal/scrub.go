@@ -199,8 +199,9 @@ func (l *checkpointFile) wipe() error {
 	l.viewing.Lock() // waits for readers of earlier commits
 	err := l.err()
 	l.viewing.Unlock()
-	if err == nil {
-		err = l.freeList()
+	if err == nil && !l.accounted { // once is enough, since bbolt keeps the list in memory
+		err = l.checkFreeList()
+		l.accounted = err == nil
 	}
 	if err != nil {
 		return err
@@ -220,15 +221,15 @@ func (l *checkpointFile) wipe() error {
 	return err
 }
 
-// checkPages makes sure that wiping the free pages leaves nothing unused, and destroys nothing in use. Only the
+// checkFreeList makes sure that wiping the free pages leaves nothing unused, and destroys nothing in use. Only the
 // checkpointer calls it.
-func (l *checkpointFile) checkPages() error {
+func (l *checkpointFile) checkFreeList() error {
 	err := l.view(func(tx *bolt.Tx) error {
 		pages, err := boltfile.PagesOf(tx)
 		if err != nil {
 			return err
 		}
-		return pages.Check(func() error { return nil })
+		return pages.CheckFreeList(2, func() error { return nil }) // a group has buckets for its log and its values
 	})
 	if errors.Is(err, boltfile.ErrPages) {
 		return &CorruptError{Item: "file", Detail: err.Error() + "; treat this node's disk as lost, and replace it"}

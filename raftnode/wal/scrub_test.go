@@ -218,3 +218,23 @@ func TestScrubRefusesAWrongFreeList(t *testing.T) {
 		t.Errorf("the scrub of a file that has lost a page: %v", err)
 	}
 }
+
+func TestScrubIgnoresADamagedKeyOfOneGroup(t *testing.T) {
+	t.Parallel()
+	cfg := Config{Path: filepath.Join(t.TempDir(), "raft.db"), NodeID: "n", OnFatal: func(err error) { t.Error(err) }}
+	l, err := OpenSegments(cfg)
+	succeed(t, err)
+	s, err := l.Open(GroupID{1, 1})
+	succeed(t, err)
+	for i := range uint64(200) {
+		succeed(t, s.StoreLog(&raft.Log{Index: 0x7700 + i, Term: 1, Data: bytes.Repeat([]byte("x"), 100)}))
+	}
+	succeed(t, errors.Join(l.Scrub(), s.Close(), l.Close()))
+	file, err := os.ReadFile(cfg.Path)
+	succeed(t, err)
+	file[bytes.Index(file, binary.BigEndian.AppendUint64(nil, 0x7709))+7] ^= 0x40
+	succeed(t, os.WriteFile(cfg.Path, file, 0o600))
+	l, err = OpenSegments(cfg)
+	succeed(t, err)
+	succeed(t, errors.Join(l.Scrub(), l.Close()))
+}

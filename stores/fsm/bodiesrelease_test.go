@@ -203,6 +203,56 @@ func TestNoErasureIsProvedAmongKeysOutOfOrder(t *testing.T) {
 	}
 }
 
+// TestNoErasureIsProvedBesideASnapshotInDisguise: the damaged key is in order, and later keys come between.
+func TestNoErasureIsProvedBesideASnapshotInDisguise(t *testing.T) {
+	sound, data := openOnDisk(t, "a"), testevents.RandomText(rand.New(rand.NewPCG(1, 2)), 64)
+	snapshot := func(f *FSM, stream string, data []byte) {
+		mustApply(t, f, cmd(stream, api.ExpectAny, stream))
+		carry(t, f, &SnapshotChange{Op: SnapshotPut, Stream: stream, Time: testTime, Data: data})
+		succeed(t, f.Flush())
+	}
+	snapshot(sound, "user-10", data)
+	var file bytes.Buffer
+	succeed(t, sound.db.View(func(tx *bolt.Tx) error {
+		_, err := tx.WriteTo(&file)
+		return err
+	}))
+	cfg := sound.cfg
+	cfg.Path, cfg.OnFatal = filepath.Join(t.TempDir(), "state.db"), func(error) {}
+	bad := bytes.ReplaceAll(file.Bytes(), []byte(snapshotPrefix("user-10")), []byte(snapshotPrefix("user-18")))
+	isProvedErased(t, cfg, bad, "user-10", data, func(f *FSM) {
+		snapshot(f, "user-11", []byte("1"))
+		snapshot(f, "user-12", []byte("2"))
+	})
+}
+
+// TestAStepOfScavengingNeedsNoMoreRoomForPackedEvents: the reserve of a full disk must hold it.
+func TestAStepOfScavengingNeedsNoMoreRoomForPackedEvents(t *testing.T) {
+	grown := map[bool]int64{}
+	for _, packs := range []bool{false, true} {
+		f, random, cmds := openOnDisk(t, "a"), rand.New(rand.NewPCG(1, 2)), make([]Append, 40*256)
+		for i := range cmds {
+			cmds[i] = cmd(fmt.Sprint("s", i%40), api.ExpectAny, fmt.Sprint(i))
+			cmds[i].Events[0].Data = testevents.RandomText(random, 1048)
+		}
+		l := entry(1, cmds...)
+		if f.sweep.limit = 256; !packs {
+			KeepUnpacked(l.Data)
+		}
+		f.Apply(l)
+		carry(t, f, &StreamChange{Op: StreamDelete, Stream: "s3", Expected: api.ExpectAny, Time: testTime})
+		succeed(t, f.Flush())
+		before := f.db.Stats()
+		_, err := f.Scavenge()
+		succeed(t, err)
+		after := f.db.Stats()
+		grown[packs] = after.TxStats.GetPageAlloc() - before.TxStats.GetPageAlloc()
+	}
+	if grown[true] > grown[false] {
+		t.Errorf("a step writes %d bytes for packed events, and %d for others", grown[true], grown[false])
+	}
+}
+
 // TestNoErasureIsProvedBesideDamagedHeaders flips bits in the headers, elements and keys of the pages of
 // snapshots and bodies, and in the free list. An erasure that is proved leaves nothing of its stream, and its scrub
 // destroys nothing else.

@@ -149,15 +149,16 @@ func (d *disk) checkAbsent(prefix string, whole bool) error {
 		}
 	}
 	if n != d.st.keys {
-		return fmt.Errorf("%w: keys: they are out of order, and not the %d that the state counts", ErrDamaged, d.st.keys)
+		return fmt.Errorf("%w: keys: they are out of order, and there should be %d", ErrDamaged, d.st.keys)
 	}
 	return nil
 }
 
-// hasLost reports whether the key had the prefix when it was sealed. It reads no large value, such as a snapshot's.
+// hasLost reports whether the key had the prefix when it was sealed. It reads no large snapshot, since the events
+// can stand in for one that seems absent.
 func hasLost(prefix string, k, sealed []byte) bool {
 	const small = 1024
-	if len(sealed) < 4 || len(sealed) > small {
+	if len(sealed) < 4 || len(sealed) > small && len(k) > 0 && k[0] == keySnapshot {
 		return false
 	}
 	body := len(sealed) - 4

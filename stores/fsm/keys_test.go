@@ -270,7 +270,7 @@ func TestAFlippedBitHidesNoKey(t *testing.T) {
 	use(true, func(tx *bolt.Tx) error {
 		b, err := tx.CreateBucket(bucketKeys)
 		for _, name := range names {
-			err = errors.Join(err, b.Put([]byte(name), seal([]byte(name), []byte("value"))))
+			err = errors.Join(err, b.Put([]byte(name), seal([]byte(name), make([]byte, 300*len(name)-1400))))
 		}
 		return err
 	})

@@ -27,6 +27,9 @@ const (
 	sweepEvents = 4096
 	sweepBytes  = 4 << 20
 	sweepKeys   = 10_000 // the most streams that a step examines
+	// packedCost is how many events a packed one counts as. Its pages of bodies and their neighbours are rewritten too,
+	// and a step must fit into the reserve of a small, full disk.
+	packedCost = 4
 )
 
 // sweep holds the state of scavenging and expiry between steps. It is lost on Close, so after reopening,
@@ -172,7 +175,7 @@ func (f *FSM) findCuts(did *Scavenged) (cuts []cut, swept map[string]uint64, aft
 	}
 	v := readTx{st: d.st, disk: d} // only the flushed state, without the memtables
 	swept = make(map[string]uint64)
-	last, looked := "", 0
+	last, looked, room := "", 0, f.sweep.limit
 	until := f.sweep.thorough.Load()
 	thorough := until > 0 && f.sweep.done <= until
 	err = v.scan(streamKey(""), streamKey(f.sweep.after), func(key string, sealed []byte) (bool, error) {
@@ -200,7 +203,7 @@ func (f *FSM) findCuts(did *Scavenged) (cuts []cut, swept map[string]uint64, aft
 			return true, err
 		}
 		to := from
-		if cuts, to, err = v.cuts(name, from, s.first, f.sweep.limit, cuts, did); err != nil {
+		if cuts, to, err = v.cuts(name, from, s.first, &room, cuts, did); err != nil {
 			return false, err
 		}
 		if to > from {
@@ -227,10 +230,10 @@ func (s *streamState) worth(swept uint64, thorough bool) bool {
 	return n >= min(64, s.maxCount)
 }
 
-// cuts appends stubs for the stream's versions in [from, first), until the step is full. to is the first
-// version that it did not reach.
+// cuts appends stubs for the stream's versions in [from, first), until the step has no room for more events. to is the
+// first version that it did not reach.
 func (v *readTx) cuts(
-	name string, from, first uint64, limit int, cuts []cut, did *Scavenged,
+	name string, from, first uint64, room *int, cuts []cut, did *Scavenged,
 ) (_ []cut, to uint64, err error) {
 	h, err := v.disk.head(name)
 	if err != nil {
@@ -240,16 +243,23 @@ func (v *readTx) cuts(
 		return cuts, from, fmt.Errorf("%w: stream %q has %d events, and its first one is said to be version %d",
 			ErrDamaged, name, h.count, first)
 	}
-	for to = from; to < first && did.Events < limit && did.Bytes < sweepBytes; {
-		positions, err := v.positions(&h, to, min(lastStretch, uint64(limit-did.Events), first-to))
+	for to = from; to < first && *room > 0 && did.Bytes < sweepBytes; {
+		positions, err := v.positions(&h, to, min(lastStretch, uint64(*room), first-to))
 		if err != nil {
 			return cuts, to, err
 		}
 		for _, position := range positions {
-			value, err := v.disk.record(position)
+			if *room <= 0 {
+				break
+			}
+			stored, err := v.disk.stored(position)
 			if err != nil {
 				return cuts, to, err
 			}
+			if *room--; isReference(stored) {
+				*room -= packedCost - 1
+			}
+			value := v.disk.packed.recordOf(position, stored)
 			front, err := decodeFront(position, value)
 			if err != nil {
 				return cuts, to, err

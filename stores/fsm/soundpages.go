@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -40,7 +41,8 @@ func (f *FSM) checkFreeList() error {
 		return err
 	}
 	defer release()
-	tx, err := beginChecked(f.db, &f.flushing, (*boltfile.Pages).CheckFreeList, f.interrupted(context.Background()))
+	stop := f.interrupted(context.Background())
+	tx, err := beginChecked(f.db, &f.flushing, func(p *boltfile.Pages) error { return p.CheckFreeList(1, stop) })
 	if err != nil {
 		return err
 	}
@@ -94,7 +96,7 @@ func checkKeysOf(tx *bolt.Tx, streams map[uint64]string) error {
 	err := cmp.Or(checkNear(keys, append(redacted, dropped...)), checkNear(tx.Bucket(bucketSwept), marks),
 		checkNear(tx.Bucket(bucketNames), numbers))
 	for i := 0; i < len(dropped) && err == nil; i++ {
-		err = checkNeighbours(keys, dropped[i].First)
+		err = cmp.Or(checkNeighbours(keys, dropped[i].First), checkLookalikes(keys, dropped[i].First))
 	}
 	return err
 }
@@ -112,6 +114,22 @@ func checkNeighbours(keys *bolt.Bucket, key []byte) error {
 			return fmt.Errorf("%w: %w", errLeftAlone, err)
 		}
 		k, sealed = before()
+	}
+	return nil
+}
+
+// checkLookalikes checks the keys that differ in one bit from those of a stream, which begin with the prefix and a zero
+// byte. A dropped key in disguise may be in order there, far from its neighbours.
+func checkLookalikes(keys *bolt.Bucket, prefix []byte) error {
+	c, other := keys.Cursor(), append(bytes.Clone(prefix), 0)
+	for bit := range 8 * len(other) {
+		other[bit/8] ^= 1 << (bit % 8)
+		for k, sealed := c.Seek(other); bytes.HasPrefix(k, other); k, sealed = c.Next() {
+			if _, err := unseal(k, sealed); err != nil {
+				return fmt.Errorf("%w: %w", errLeftAlone, err)
+			}
+		}
+		other[bit/8] ^= 1 << (bit % 8)
 	}
 	return nil
 }

@@ -63,7 +63,7 @@ func (f *FSM) checkPages(stop func() error) error {
 		return err
 	}
 	defer release()
-	tx, err := beginChecked(f.db, &f.flushing, (*boltfile.Pages).Check, stop)
+	tx, err := beginChecked(f.db, &f.flushing, func(p *boltfile.Pages) error { return p.Check(stop) })
 	if err != nil {
 		return err
 	}

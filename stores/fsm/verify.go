@@ -187,9 +187,7 @@ func VerifyFile(ctx context.Context, path string, store, incarnation uint64) err
 
 // beginChecked begins a read transaction, and checks its pages. bbolt would follow a cycle of pointers until the stack
 // overflows. Holding writers prevents new commits.
-func beginChecked(
-	db *bolt.DB, writers *sync.Mutex, check func(*boltfile.Pages, func() error) error, stop func() error,
-) (*bolt.Tx, error) {
+func beginChecked(db *bolt.DB, writers *sync.Mutex, check func(*boltfile.Pages) error) (*bolt.Tx, error) {
 	var pages *boltfile.Pages
 	writers.Lock()
 	tx, err := begin(db, false)
@@ -203,7 +201,7 @@ func beginChecked(
 	})
 	writers.Unlock()
 	if err == nil {
-		err = guard(func() error { return check(pages, stop) })
+		err = guard(func() error { return check(pages) })
 	}
 	if errors.Is(err, boltfile.ErrPages) {
 		err = fmt.Errorf("%w: %w", ErrDamaged, err)
@@ -217,7 +215,7 @@ func beginChecked(
 
 // verify checks the last commit.
 func verify(db *bolt.DB, writers *sync.Mutex, stop func() error) error {
-	tx, err := beginChecked(db, writers, (*boltfile.Pages).Check, stop)
+	tx, err := beginChecked(db, writers, func(p *boltfile.Pages) error { return p.Check(stop) })
 	if err != nil {
 		return err
 	}

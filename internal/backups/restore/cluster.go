@@ -174,14 +174,6 @@ func (c *Cluster) restoreStore(ctx context.Context, s *Store) (_ *Opened, before
 	}
 	err = c.Client.Restore(ctx, s.Name, o.Backup, client.RestoreOptions{
 		NoVerify: c.NoVerify, Erased: o.Erased, WholeCluster: true, RestoredBefore: func() { before = true },
-		Unlisted: func(subscription string) {
-			for _, f := range c.Source.Config.Followers { // these are registered after the stores
-				if f.Name == subscription && api.MatchStore(f.Stores, s.Name) {
-					return
-				}
-			}
-			o.Warnings = append(o.Warnings, Unlisted(subscription))
-		},
 		OptionDropped: func(option string, _ *api.Error) {
 			o.Warnings = append(o.Warnings, "it is created without --"+option+", which does not fit this cluster")
 		},

@@ -73,9 +73,3 @@ func Consult(ctx context.Context, o *Opened, newest bool) {
 			h.Store, rewind.Stamp(at.Truncate(time.Second)))}
 	}
 }
-
-// Unlisted is the warning for client.RestoreOptions.Unlisted.
-func Unlisted(subscription string) string {
-	return fmt.Sprintf("warning: subscription %s is younger than the point, and is not restored; its consumer may "+
-		"have data, and proofs of erasures omit it until it is created and fetches erasures again", subscription)
-}

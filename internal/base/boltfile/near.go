@@ -78,6 +78,12 @@ func isPlainLeaf(page []byte) bool {
 // elements is elementsOf, and also requires that the keys ascend within the bounds.
 func (b bounds) elements(page []byte) (all []element, ok bool) {
 	all, ok = elementsOf(page)
+	return all, ok && b.hold(all)
+}
+
+// hold reports whether the keys ascend within the bounds.
+func (b bounds) hold(all []element) bool {
+	ok := true
 	for i := 0; ok && i < len(all); i++ {
 		next := b.high
 		if i+1 < len(all) {
@@ -85,7 +91,7 @@ func (b bounds) elements(page []byte) (all []element, ok bool) {
 		}
 		ok = bytes.Compare(all[i].key, b.low) >= 0 && (next == nil || bytes.Compare(all[i].key, next) < 0)
 	}
-	return all, ok
+	return ok
 }
 
 // around returns the bounds of a branch's child i together with n neighbours on each side. b are those of the branch.

@@ -52,26 +52,31 @@ const (
 // own Tx.Check cannot run concurrently with writers, and ends the process at a stray pointer.
 //
 // stop is called for each page, and its error ends the check.
-func (p *Pages) Check(stop func() error) error { return (&walk{Pages: p, stop: stop}).run() }
+func (p *Pages) Check(stop func() error) error {
+	return (&walk{Pages: p, stop: stop, orders: true}).run(allLevels)
+}
 
 // CheckFreeList returns ErrPages unless the free list has exactly the pages that no tree uses. Unlike Check, it reads
-// the branches and few leaves: about one page in a hundred, and one for each leaf that is longer than a page.
-// Top-level buckets must have no buckets.
-func (p *Pages) CheckFreeList(stop func() error) error {
-	return (&walk{Pages: p, stop: stop, skims: true}).run()
+// few leaves of the innermost buckets: about one in a hundred, and those that are longer than a page. levels is how
+// deep buckets are nested: 1 if no bucket has buckets.
+func (p *Pages) CheckFreeList(levels int, stop func() error) error {
+	return (&walk{Pages: p, stop: stop}).run(levels)
 }
+
+// allLevels never counts down to 0.
+const allLevels = -1
 
 // walk is one run of Check or CheckFreeList.
 type walk struct {
 	*Pages
 	stop   func() error
-	skims  bool
+	orders bool // keys must be in order
 	seen   []bool
 	left   int64    // pages that were not seen yet
 	unread []uint64 // leaves that were seen without their overflow pages
 }
 
-func (w *walk) run() error {
+func (w *walk) run(levels int) error {
 	w.seen, w.left = make([]bool, w.meta.pages), w.meta.pages-2
 	if _, err := w.claim(uint64(w.meta.freeList)); err != nil {
 		return err
@@ -85,7 +90,7 @@ func (w *walk) run() error {
 			return err
 		}
 	}
-	if _, err := w.tree(w.root, bounds{}, false); err != nil {
+	if _, err := w.tree(w.root, bounds{}, levels); err != nil {
 		return err
 	}
 	for _, id := range w.unread {
@@ -149,36 +154,36 @@ func (p *Pages) page(id uint64) []byte {
 	return page[:length*size]
 }
 
-// tree checks the tree below a page, and reports whether the page is a leaf. skim means that the contents of leaves
-// do not matter.
-func (w *walk) tree(id uint64, keys bounds, skim bool) (isLeaf bool, err error) {
+// tree checks the tree below a page, and reports whether the page is a leaf. levels is how many levels of buckets
+// the tree has; with none, the contents of its leaves are not read.
+func (w *walk) tree(id uint64, keys bounds, levels int) (isLeaf bool, err error) {
 	page, err := w.claim(id)
 	if err != nil {
 		return false, err
 	}
-	if isLeaf = binary.NativeEndian.Uint16(page[8:]) == flagLeaf; isLeaf && skim {
+	if isLeaf = binary.NativeEndian.Uint16(page[8:]) == flagLeaf; isLeaf && levels == 0 {
 		return true, nil
 	}
-	return isLeaf, w.node(id, page, keys, skim)
+	return isLeaf, w.node(id, page, keys, levels)
 }
 
-func (w *walk) node(id uint64, page []byte, keys bounds, skim bool) error {
-	all, ok := keys.elements(page)
-	if !ok {
+func (w *walk) node(id uint64, page []byte, keys bounds, levels int) error {
+	all, ok := elementsOf(page)
+	if !ok || w.orders && !keys.hold(all) {
 		return errMalformed(id)
 	}
 	leaves := false // all children of a branch are leaves, or none is
 	for i, e := range all {
 		var err error
 		switch {
-		case leaves && skim:
+		case leaves && levels == 0:
 			err, w.unread = w.see(e.child), append(w.unread, e.child)
 		case e.branch:
-			leaves, err = w.tree(e.child, keys.around(all, i, 0), skim)
+			leaves, err = w.tree(e.child, keys.around(all, i, 0), levels)
 		case e.child != 0:
-			_, err = w.tree(e.child, bounds{}, w.skims)
-		case e.inline != nil && !w.skims:
-			err = w.node(id, e.inline, bounds{}, false)
+			_, err = w.tree(e.child, bounds{}, levels-1)
+		case e.inline != nil && w.orders: // an inline bucket has no pages
+			err = w.node(id, e.inline, bounds{}, levels-1)
 		}
 		if err != nil {
 			return err

@@ -46,7 +46,7 @@ func TestCheckFreeListFindsEveryFlippedBitInFewPages(t *testing.T) {
 	var list, free int64
 	pagesOf(t, path, func(p *Pages) {
 		read := int64(0)
-		must(t, p.CheckFreeList(func() error { read++; return nil }))
+		must(t, p.CheckFreeList(1, func() error { read++; return nil }))
 		if read > p.meta.pages/8 {
 			t.Errorf("%d of %d pages are read", read, p.meta.pages)
 		}
@@ -69,7 +69,7 @@ func TestCheckFreeListFindsEveryFlippedBitInFewPages(t *testing.T) {
 			_, err := file.WriteAt([]byte{sound[at] ^ 1<<bit}, at)
 			must(t, err)
 			pagesOf(t, path, func(p *Pages) {
-				if err := p.CheckFreeList(func() error { return nil }); !errors.Is(err, ErrPages) {
+				if err := p.CheckFreeList(1, func() error { return nil }); !errors.Is(err, ErrPages) {
 					t.Errorf("with bit %d of the free list's byte %d flipped: %v", bit, at-list, err)
 				}
 			})
