@@ -388,6 +388,15 @@ func ScrubbedOnDisk(path, diskID string) (gone Gone, done Scrubbed, err error) {
 	return gone, done, err
 }
 
+// IsRestoringOnDisk reports whether a state file that is not open has an unfinished restore. It changes nothing.
+func IsRestoringOnDisk(path string) (is bool) {
+	err := readOnDisk(path, func(d *disk) (err error) {
+		is, err = (&readTx{st: d.st, disk: d}).isRestoring()
+		return err
+	})
+	return is && err == nil
+}
+
 func readOnDisk(path string, read func(*disk) error) error {
 	db, err := openBolt(path, &bolt.Options{ReadOnly: true})
 	if err != nil {

@@ -59,20 +59,22 @@ func (s *Scrubber) has(path ...string) bool {
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
-// unclean returns the folders that may contain a stream from the store's erasures up to the given number. The
-// folders in due can be scrubbed; only an operator deletes those in kept.
+// unclean returns the folders that may contain a stream from the store's erasures up to the given number, or
+// one that an unfinished restore has yet to erase. The folders in due can be scrubbed; only an operator deletes those
+// in kept.
 func (s *Scrubber) unclean(folders []string, erasures uint64) (due, kept []string) {
-	if erasures == 0 {
-		return nil, nil
-	}
 	s.files.RLock()
 	defer s.files.RUnlock()
 	for _, folder := range folders {
-		if s.opened[folder] != nil {
+		path := filepath.Join(s.Dir, folder, stateFile)
+		if s.opened[folder] != nil || !s.stuck[folder] && fsm.IsRestoringOnDisk(path) {
 			due = append(due, folder)
 			continue
 		}
-		gone, done, err := fsm.ScrubbedOnDisk(filepath.Join(s.Dir, folder, stateFile), s.Node.ServerID())
+		if erasures == 0 {
+			continue
+		}
+		gone, done, err := fsm.ScrubbedOnDisk(path, s.Node.ServerID())
 		switch {
 		case err != nil || s.stuck[folder] || s.has(folder, damagedFile):
 			kept = append(kept, folder)
@@ -291,13 +293,20 @@ func (d *deleted) step(folder string) (more bool, err error) {
 	return false, d.scrub.Finish(d.Now())
 }
 
-// open opens a folder's state, and carries out the erasures that it has missed.
+// open opens a folder's state, and carries out the erasures that it has missed. An unfinished restore is replaced by an
+// empty state: it knows no erasures yet, and has only events that its backup has too.
 func (d *deleted) open(folder string) (err error) {
+	path := filepath.Join(d.Dir, folder, stateFile)
 	d.files.Lock()
-	d.machine, err = fsm.Open(fsm.Config{
-		Path: filepath.Join(d.Dir, folder, stateFile), Store: d.group.Store, Incarnation: d.group.Incarnation,
-		Disk: d.Node.ServerID(), OnFatal: func(error) {}, // the failing call also returns the error
-	})
+	if fsm.IsRestoringOnDisk(path) {
+		err = os.Remove(path)
+	}
+	if err == nil {
+		d.machine, err = fsm.Open(fsm.Config{
+			Path: path, Store: d.group.Store, Incarnation: d.group.Incarnation,
+			Disk: d.Node.ServerID(), OnFatal: func(error) {}, // the failing call also returns the error
+		})
+	}
 	if err == nil {
 		d.opened[folder] = d.machine
 	}

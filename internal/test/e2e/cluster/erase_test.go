@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -432,6 +433,34 @@ func TestEraseAndRestore(t *testing.T) {
 		restores(y, "recorded", old+" --erased "+record, "CARL", true)
 		y.run(2, "restore bad "+old+" --erased "+old, "--erased")
 		y.awaitNothing("ANNA", y.Nodes...)
+	})
+}
+
+// TestAnAbandonedRestoreLeavesNothing: it has sent the events of an erased stream, and not yet the erasure.
+func TestAnAbandonedRestoreLeavesNothing(t *testing.T) {
+	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
+		x, file := newEraser(t, testcluster.Start(t, 3)), new(bytes.Buffer)
+		x.CreateStore(x.cl, "shop")
+		x.person("shop", "ANNA")
+		x.must(x.cl.Store("shop").Backup(x.ctx, file, client.BackupOptions{}))
+		x.run(0, "stream erase shop ANNA_name_")
+		backup, err := client.OpenBackup(bytes.NewReader(file.Bytes()), int64(file.Len()))
+		x.must(nil, err)
+		ctx, cancel := context.WithCancel(x.ctx)
+		defer cancel()
+		err = x.cl.Restore(ctx, "then", backup, client.RestoreOptions{Progress: func(p client.BackupProgress) {
+			if p.Events > 0 {
+				cancel()
+			}
+		}})
+		if err == nil || len(x.search("ANNA", x.Nodes...)) == 0 {
+			t.Fatalf("the restore has ended, or has sent nothing: %v", err)
+		}
+		x.Nodes[2].Stop()
+		x.run(0, "store delete then")
+		x.awaitNothing("ANNA", x.Nodes[:2]...)
+		x.Nodes[2].Start()
+		x.awaitNothing("ANNA", x.Nodes...)
 	})
 }
 
