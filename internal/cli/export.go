@@ -33,7 +33,10 @@ func (c *exportCmd) Run(e *env) (err error) {
 	}
 	defer done()
 	st := cl.Store(c.Store)
-	if err := c.answers(e, st); err != nil { // check before creating FILE
+	asking, cancel := context.WithTimeout(e.ctx, c.Timeout)
+	defer cancel()
+	info, err := st.Info(asking) // before FILE is created
+	if err != nil {
 		return err
 	}
 	out := e.stdout
@@ -57,7 +60,7 @@ func (c *exportCmd) Run(e *env) (err error) {
 			if err := w.Flush(); err != nil {
 				return c.unwritten(err)
 			}
-			return c.cutOff(err, n, position)
+			return c.cutOff(err, n, client.Checkpoint{Incarnation: info.Incarnation, Position: position})
 		}
 		event.Taken = time.Time{} // an import cannot set it, and older versions would reject the line
 		line, err := api.Marshal(event)
@@ -100,16 +103,17 @@ func (c *exportCmd) unwritten(err error) error {
 
 // cutOff adds advice on how to resume to the error of an interrupted export. It removes a FILE without
 // events, which would block the next attempt.
-func (c *exportCmd) cutOff(err error, n int, position uint64) error {
+func (c *exportCmd) cutOff(err error, n int, at client.Checkpoint) error {
 	switch {
 	case n > 0 && errors.Is(err, client.ErrStoreRecreated):
 		return remarkf(err, "%s written, which the store may no longer have; export it again",
 			english.Were(n, "event"))
 	case n > 0 && c.File != "-":
-		return remarkf(err, "%s written; resume with: quorate export %s --after %d >> %s",
-			english.Were(n, "event"), c.Store, position, c.File)
+		return remarkf(err, "%s written; resume with: quorate export %s --after %d --incarnation %d >> %s",
+			english.Were(n, "event"), c.Store, at.Position, at.Incarnation, c.File)
 	case n > 0:
-		return remarkf(err, "%s written; resume with --after %d", english.Were(n, "event"), position)
+		return remarkf(err, "%s written; resume with --after %d --incarnation %d",
+			english.Were(n, "event"), at.Position, at.Incarnation)
 	case c.File != "-":
 		os.Remove(c.File)
 	}

@@ -256,7 +256,12 @@ func (p *Process) resume(ctx context.Context) error {
 	if err := p.owner().mayFollow(state.Cluster, state.Stores); err != nil {
 		return err
 	}
+	if len(state.Recipients) == 0 && len(p.Keys.Names) > 0 {
+		p.Log.Warn("the earlier objects stay in clear until --keep-for prunes them; " +
+			"to have none, give another prefix and delete this one")
+	}
 	p.catalogue, p.point = state.Catalogue, state.Point
+	p.log.exists.Store(true)
 	p.log.resume(log, state)
 	for _, l := range p.catalogue.Lives {
 		if len(state.Lost) > 0 { // those objects may have had erasures

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"maps"
 	mathrand "math/rand/v2"
 	"net/http"
@@ -456,6 +457,30 @@ func TestEncryption(t *testing.T) {
 	if err := s.start().Follow(s.ctx); !errors.As(err, new(Refusal)) {
 		t.Errorf("without a key: %v", err)
 	}
+}
+
+func TestEncryptingAClearBackupWarns(t *testing.T) {
+	s, log := newSite(t, "a"), new(strings.Builder)
+	s.round(s.start())
+	s.newKeys()
+	s.Log = slog.New(slog.NewTextHandler(log, nil))
+	if s.round(s.start()); !strings.Contains(log.String(), "stay in clear") {
+		t.Errorf("it says: %s", log)
+	}
+}
+
+func TestAnUnmountedFolderTakesNothing(t *testing.T) {
+	s := newSite(t, "a")
+	dir, away, p := s.Bucket.String(), filepath.Join(t.TempDir(), "away"), s.start()
+	s.round(p)
+	check(errors.Join(os.Rename(dir, away), os.Mkdir(dir, 0o700)))
+	s.add("a", "s", "meanwhile")
+	if err := p.round(s.ctx, time.Time{}); err == nil || !strings.Contains(err.Error(), "mount its disk") {
+		t.Errorf("a round without the disk: %v", err)
+	}
+	check(errors.Join(os.Remove(dir), os.Rename(away, dir)))
+	s.round(p)
+	s.wantHeld("a")
 }
 
 func TestAnotherClusterIsRefused(t *testing.T) {

@@ -2,12 +2,17 @@ package continuous
 
 import (
 	"context"
+	"fmt"
 	"io"
+	"os"
+	"path/filepath"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/backups/archive"
+	"github.com/quorate/quorate/internal/backups/bucket"
 	"github.com/quorate/quorate/internal/base/watch"
 )
 
@@ -19,7 +24,8 @@ const (
 // logWriter collects what the next pack has, and knows what it follows.
 type logWriter struct {
 	writer   string
-	patience int // how often an upload is tried; 0 means until it succeeds
+	exists   atomic.Bool // the destination has had an object of the log
+	patience int         // how often an upload is tried; 0 means until it succeeds
 
 	sections []*section
 	bytes    int64
@@ -111,6 +117,7 @@ func (p *Process) publish(ctx context.Context) error {
 			return err
 		}
 		o.data.Close()
+		p.log.exists.Store(true)
 	}
 	p.published()
 	return nil
@@ -220,6 +227,12 @@ func (p *Process) upload(ctx context.Context, o *object) error {
 }
 
 func (p *Process) put(ctx context.Context, name string, data *io.SectionReader) error {
+	// An unmounted disk leaves an empty folder, which would take the objects.
+	if dir, isFolder := p.Bucket.(bucket.Folder); isFolder && p.log.exists.Load() {
+		if _, err := os.Stat(filepath.Join(string(dir), archive.LogFolder)); err != nil {
+			return fmt.Errorf("the folder has lost its backup; mount its disk, or restart to begin a new one: %w", err)
+		}
+	}
 	err := p.Bucket.Put(ctx, name, data)
 	if err == nil {
 		p.status.change(func(s *Status) { s.Uploads, s.UploadedBytes = s.Uploads+1, s.UploadedBytes+data.Size() })
