@@ -49,9 +49,8 @@ func checkSameAs(same []SameAs) *Error {
 			return ErrBadRequest.With("same_as[%d]: incarnation %d is out of range; 1 to %d",
 				i, s.Incarnation, maxIncarnation-1)
 		}
-		if len(s.Cluster) > MaxStoreName {
-			return ErrTooLarge.With("same_as[%d]: cluster has %d bytes; at most %d are allowed",
-				i, len(s.Cluster), MaxStoreName)
+		if max(len(s.Cluster), len(s.Store)) > MaxStoreName {
+			return ErrTooLarge.With("same_as[%d]: cluster and store have at most %d bytes each", i, MaxStoreName)
 		}
 	}
 	return nil
@@ -250,20 +249,21 @@ func (n *NodeNames) UnmarshalJSON(raw []byte) error {
 // SameAs names the store that a restored backup was taken from. Up to Position, that store and the restored
 // one have the same events.
 type SameAs struct {
-	Incarnation uint64 `json:"incarnation"` // the incarnation of the store that was backed up
-	Position    uint64 `json:"position"`    // the position up to which both stores have the same events
-	// Cluster is the id of the cluster of the store that was backed up, if it is known.
-	Cluster string `json:"cluster,omitempty"`
+	Incarnation uint64 `json:"incarnation"`       // the incarnation of the store that was backed up
+	Position    uint64 `json:"position"`          // the position up to which both stores have the same events
+	Cluster     string `json:"cluster,omitempty"` // the id of that store's cluster, if it is known
+	Store       string `json:"store,omitempty"`   // that store's name, if it is known
 }
 
 // Matches reports whether both can name the same store and position.
 func (s SameAs) Matches(other SameAs) bool {
-	return s.Incarnation == other.Incarnation && s.Position == other.Position && s.MayBeFrom(other.Cluster)
+	return s.Incarnation == other.Incarnation && s.Position == other.Position && s.MayName(other.Cluster, other.Store)
 }
 
-// MayBeFrom reports whether s names the cluster, or either is unknown.
-func (s SameAs) MayBeFrom(cluster string) bool {
-	return s.Cluster == cluster || s.Cluster == "" || cluster == ""
+// MayName reports whether s names the cluster and the store, as far as those are known on both sides.
+func (s SameAs) MayName(cluster, store string) bool {
+	fits := func(a, b string) bool { return a == b || a == "" || b == "" }
+	return fits(s.Cluster, cluster) && fits(s.Store, store)
 }
 
 // ConfigPutRequest creates a store or changes its options.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"iter"
 	"math/rand/v2"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -40,9 +41,6 @@ type RestoreOptions struct {
 	// again at the first event if the store has another name than the backup's, if it replaces a store that was erased,
 	// or if they were retired. The others keep their positions.
 	Subscriptions func(restarted, kept []string)
-	// Unlisted is called for each subscription that has followed the erasures of the original store, but is younger
-	// than the point that is restored. Proofs of erasures do not wait for it until its consumer creates it again.
-	Unlisted func(subscription string)
 	// OptionDropped is called for each of the options "nodes", "replicas", "leaders" and "readers" that
 	// the store was created without, because it does not fit the cluster.
 	OptionDropped func(option string, why *api.Error)
@@ -84,7 +82,7 @@ func (c *Client) Restore(ctx context.Context, store string, b *Backup, o Restore
 		return fmt.Errorf("restore into %s: %w", store, err)
 	}
 	if err = c.Store(store).restartFollowers(ctx, b, r.restarted, o); err == nil {
-		err = c.Store(store).registerFollowers(ctx, &b.Header, o)
+		err = c.Store(store).registerFollowers(ctx, &b.Header)
 	}
 	if err != nil {
 		return fmt.Errorf("store %s is restored, but its consumers may miss events or erasures; "+
@@ -103,10 +101,10 @@ func (c *Client) createFor(ctx context.Context, empty *api.StoreRecord, b *Backu
 	}
 	put := api.ConfigPutRequest{Options: &empty.Options, SameAs: same}
 	_, err = c.CreateStore(ctx, empty.Store, put)
-	// Compat 0.4.0: its nodes do not know the field.
-	if errors.Is(err, api.ErrBadRequest) && strings.Contains(err.Error(), `unknown field "cluster"`) {
+	// Compat 0.4.0: its nodes do not know these fields.
+	if errors.Is(err, api.ErrBadRequest) && unknownInSameAs.MatchString(err.Error()) {
 		for i := range same {
-			same[i].Cluster = ""
+			same[i].Cluster, same[i].Store = "", ""
 		}
 		_, err = c.CreateStore(ctx, empty.Store, put)
 	}
@@ -124,6 +122,8 @@ func (c *Client) createFor(ctx context.Context, empty *api.StoreRecord, b *Backu
 	}
 	return err
 }
+
+var unknownInSameAs = regexp.MustCompile(`unknown field "(cluster|store)"`)
 
 // withoutRefused clears the placement option that the cluster has refused. The backup may be another
 // cluster's, or name a node that has left.
@@ -174,7 +174,8 @@ func (c *Client) renew(ctx context.Context, record *api.StoreRecord, b *Backup, 
 
 // origin identifies the store that was backed up, up to the backup's position.
 func (b *Backup) origin() api.SameAs {
-	return api.SameAs{Incarnation: b.Header.Incarnation, Position: b.Summary.Position, Cluster: b.Header.Cluster}
+	h := &b.Header
+	return api.SameAs{Incarnation: h.Incarnation, Position: b.Summary.Position, Cluster: h.Cluster, Store: h.Store}
 }
 
 // sameAs returns the history that the restored store will share with the stores that the backup comes from.
@@ -202,8 +203,7 @@ func (c *Client) sameAs(ctx context.Context, empty *api.StoreRecord, b *Backup) 
 	})
 	if cluster != b.Header.Cluster {
 		same = same[max(0, len(same)+1-api.MaxSameAs):]
-		leap := incarnationLeap(slices.Max(append(used, b.Header.Incarnation)))
-		same = slices.Insert(same, 0, api.SameAs{Incarnation: leap, Cluster: b.Header.Cluster})
+		same = slices.Insert(same, 0, incarnationLeap(slices.Max(append(used, b.Header.Incarnation))))
 	}
 	return same, nil
 }
@@ -222,12 +222,12 @@ func (c *Client) changesOf(ctx context.Context, store string) (all []api.ConfigE
 	}
 }
 
-// incarnationLeap is for an entry that claims no events, and only raises the new store's incarnation. Clusters do not
+// incarnationLeap returns an entry that claims no events, and only raises the new store's incarnation. Clusters do not
 // know of each other, so without it, all that restore a backup would number their different stores alike. The leap is
 // small enough for the result to fit 32 bits after a thousand moves.
-func incarnationLeap(from uint64) uint64 {
+func incarnationLeap(from uint64) api.SameAs {
 	const least, most = 1 << 10, 1 << 21
-	return from + least + rand.Uint64N(most-least)
+	return api.SameAs{Incarnation: from + least + rand.Uint64N(most-least)}
 }
 
 func (r *restorer) run(ctx context.Context) error {

@@ -47,7 +47,7 @@ func (r *restorer) leaveOut(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	found, unknown := r.erasedSince(ctx)
+	found, unknown := r.erasedElsewhere(ctx)
 	own, seen := len(all), make(map[api.Digest]bool)
 	all = slices.DeleteFunc(slices.Concat(all, found, r.options.Erased), func(e api.Erasure) (twice bool) {
 		twice, seen[e.Hash] = seen[e.Hash], true
@@ -64,9 +64,30 @@ func (r *restorer) leaveOut(ctx context.Context) error {
 	return nil
 }
 
-// erasedSince fetches the erasures of the store that was backed up, and of all later stores of the same name.
-func (r *restorer) erasedSince(ctx context.Context) (found []api.Erasure, unknown []string) {
-	h := &r.backup.Header
+// erasedElsewhere returns the erasures that the cluster has for the backup's store. If that one is a copy that takes
+// the place of its original, the original's count too.
+func (r *restorer) erasedElsewhere(ctx context.Context) (found []api.Erasure, unknown []string) {
+	h, name := &r.backup.Header, r.store.name
+	found, unknown = r.erasedSince(ctx, h)
+	if h.Store == name || len(h.SameAs) == 0 {
+		return found, unknown
+	}
+	if i := slices.IndexFunc(h.SameAs, func(s api.SameAs) bool { return s.Store == name }); i >= 0 {
+		original := h.SameAs[i]
+		more, doubts := r.erasedSince(ctx,
+			&BackupHeader{Cluster: original.Cluster, Store: name, Incarnation: original.Incarnation})
+		return append(found, more...), slices.Compact(append(unknown, doubts...))
+	}
+	// The backup may not tell what it is a copy of.
+	if theirs, _ := r.erasedSince(ctx, &BackupHeader{Cluster: h.Cluster, Store: name}); len(theirs) > 0 {
+		unknown = append(unknown, fmt.Sprintf("an earlier store %s has erased streams, and %s may be a copy of it",
+			name, h.Store))
+	}
+	return found, unknown
+}
+
+// erasedSince fetches the erasures of a store, and of all later stores of the same name.
+func (r *restorer) erasedSince(ctx context.Context, h *BackupHeader) (found []api.Erasure, unknown []string) {
 	deleted, lives, err := r.store.client.heirsOf(ctx, h)
 	if err != nil {
 		return nil, []string{err.Error()}

@@ -96,10 +96,18 @@ func (x *Eraser) lastToErase(name string, r api.StoreEraseRequest, old entry, ex
 	x.s.mu.Lock()
 	defer x.s.mu.Unlock()
 	left := x.s.state.erasures.left[name]
-	if n := upTo(left, limit); n > 0 {
+	n := upTo(left, limit)
+	last, erased := x.s.state.erasures.of(name)
+	switch isKnown := n > 0 && left[n-1].incarnation == limit || last.Incarnation >= limit; {
+	case exists && !isKnown && slices.ContainsFunc(old.sameAs, func(s api.SameAs) bool {
+		return s.Incarnation == limit && s.MayName("", name)
+	}):
+		return 0, api.ErrConfigNotFound.With("incarnation %d of store %s was another cluster's, and is "+
+			"restored here as incarnation %d; nothing was erased; give that one to erase it",
+			limit, name, old.incarnation)
+	case n > 0:
 		return left[n-1].incarnation, nil
-	}
-	if _, erased := x.s.state.erasures.of(name); erased {
+	case erased:
 		return 0, errErasedBefore
 	}
 	return 0, api.ErrConfigNotFound.With("there is no deleted store %q up to incarnation %d; nothing was erased; "+

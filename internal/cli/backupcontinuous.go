@@ -26,8 +26,8 @@ import (
 type continuousFlags struct {
 	Follow    bool           `help:"With --all: keep running, and back up what has changed in rounds; see docs/operations/continuous-backup.md." env:"-"`
 	Every     *time.Duration `help:"With --follow: the time between rounds. Default: 10s." placeholder:"DURATION" env:"-"`
-	KeepFor   *time.Duration `help:"Delete what is not needed to restore any time within this period, such as 14d. Default: delete nothing." placeholder:"DURATION" env:"-"`
-	FullEvery *time.Duration `help:"Give a store that has changed a full backup within this time. Default: 1d." placeholder:"DURATION" env:"-"`
+	KeepFor   *time.Duration `help:"Delete what is not needed to restore any time within this period, such as 14d; at least 1m. Default: delete nothing." placeholder:"DURATION" env:"-"`
+	FullEvery *time.Duration `help:"Give a store that has changed a full backup within this time; at least 1m. Default: 1d." placeholder:"DURATION" env:"-"`
 	EncryptTo []string       `sep:"none" help:"Encrypt to this public key of age (age1…), or to the keys in this file. Repeatable." placeholder:"KEY" env:"QUORATE_ENCRYPT_TO"`
 	Retire    bool           `help:"With --all: make no backup, and have the cluster stop expecting this continuous one." env:"-"`
 	bucketFlags

@@ -172,7 +172,7 @@ func (c *restoreCmd) restore(e *env, backup *client.Backup, o client.RestoreOpti
 	}
 	if err == nil && !before {
 		c.noteIfErased(e, cl, backup)
-		c.noteOtherCluster(e, cl, &backup.Header)
+		c.noteLaterFollowers(e, cl, &backup.Header)
 		c.noteSharedPushes(e, cl, backup.Header.Store)
 	}
 	if p := show.progressed; err != nil && p.Events > 0 && !p.Check {
@@ -192,16 +192,25 @@ func (c *restoreCmd) noteIfErased(e *env, cl *client.Client, b *client.Backup) {
 	}
 }
 
-// noteOtherCluster prints a note if the store has moved. The backup of an idle store is older than its followers.
-func (c *restoreCmd) noteOtherCluster(e *env, cl *client.Client, h *client.BackupHeader) {
+// noteLaterFollowers prints a note if the store has moved, or has gone back to a point. The backup of an idle store is
+// older than its followers.
+func (c *restoreCmd) noteLaterFollowers(e *env, cl *client.Client, h *client.BackupHeader) {
 	ctx, cancel := context.WithTimeout(e.ctx, c.Timeout)
 	defer cancel()
-	if who, err := cl.Whoami(ctx); err == nil && who.Cluster != h.Cluster && c.Store == h.Store {
+	if c.Store != h.Store {
+		return
+	}
+	if c.UpTo != "" {
+		fmt.Fprintln(e.stderr, "quorate: note: "+laterFollowers)
+	} else if who, err := cl.Whoami(ctx); err == nil && who.Cluster != h.Cluster {
 		fmt.Fprintf(e.stderr, "quorate: note: proofs of erasures do not wait for the views and feeds that began after "+
-			"%s in the backup's cluster, until they have run against this one\n",
+			"%s in the backup's cluster; start or rebuild those before you erase\n",
 			rewind.Stamp(h.Time.Truncate(time.Second)))
 	}
 }
+
+const laterFollowers = "proofs of erasures do not wait for a store's subscriptions, views and feeds that began after " +
+	"the point; start or rebuild those before you rely on a proof"
 
 // noteSubscriptions prints what has become of a backup's subscriptions.
 func noteSubscriptions(e *env, store string, restarted, kept []string) {

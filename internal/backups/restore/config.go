@@ -35,9 +35,11 @@ type target struct {
 func (t *target) admit(ctx context.Context, o *Opened, byName bool) error {
 	h := &o.Backup.Header
 	for _, l := range t.names[h.Store] {
-		isErased := l.Incarnation >= h.Incarnation && !l.Erased.IsZero()
-		// A record that restoreEnded has written has one time, and was never a store here.
-		isDeleted := l.Incarnation > h.Incarnation && l.Deleted.After(l.Created)
+		// A record that restoreEnded has written has one time, and was never a store here. A store that was created
+		// here in order to erase it may have any incarnation.
+		wasHere := l.Deleted.After(l.Created)
+		isErased := (l.Incarnation >= h.Incarnation || wasHere) && !l.Erased.IsZero()
+		isDeleted := l.Incarnation > h.Incarnation && wasHere
 		if isErased || isDeleted && !byName {
 			return &LeftOut{Store: h.Store, Reason: DeletedHere}
 		} else if !isDeleted {

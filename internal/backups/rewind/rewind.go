@@ -106,6 +106,7 @@ func (r *rewinder) asOf(b *client.Backup, files client.BackupChain) (*client.Bac
 func describeAs(cut *client.Backup, f *client.BackupFile) {
 	h := &cut.Header
 	h.Options, h.Patterns, cut.Summary.Time = f.Header.Options, f.Header.Patterns, f.Summary.Time
+	h.Followers = slices.Compact(slices.Sorted(slices.Values(slices.Concat(h.Followers, f.Header.Followers))))
 }
 
 // readEvents finds the last event before the point, and counts the streams' events.

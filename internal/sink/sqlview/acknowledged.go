@@ -116,5 +116,6 @@ func (s *session) repeatErasures(ctx context.Context, gone bool) (err error) {
 	} else if gone {
 		return r.(*oneStore).drop(ctx)
 	}
-	return r.(*oneStore).eraseOutdated(ctx)
+	_, err = r.(*oneStore).eraseOutdated(ctx)
+	return err
 }

@@ -32,11 +32,17 @@ func (s *session) inOwnCluster(ctx context.Context) (bool, error) {
 	return s.cluster.id == s.record.Cluster, nil
 }
 
-// takeCluster binds the record to the cluster that inOwnCluster has found.
+// takeCluster binds the record to the cluster that inOwnCluster has found. What the view has concluded about the stores
+// of the previous one no longer holds.
 func (s *session) takeCluster(ctx context.Context) error {
 	err := s.db.transact(ctx, func() error { return s.lease().renew(ctx, s.record) }, func() error {
 		return s.db.exec(ctx, `update quorate.views set cluster = $2 where id = $1`, s.record.ID, s.cluster.id)
-	}, func() error { return s.unmarkOutdated(ctx) })
+	}, func() error {
+		if !s.upgraded {
+			return nil
+		}
+		return s.db.exec(ctx, `update quorate.views set outdated = null where id = $1`, s.record.ID)
+	})
 	if err == nil {
 		s.record.Cluster = s.cluster.id
 	}
@@ -93,7 +99,7 @@ func (o *oneStore) isRestored(ctx context.Context, position uint64) bool {
 	defer cancel()
 	store, err := o.Client.StoreRecord(ctx, o.Store)
 	return err == nil && slices.ContainsFunc(store.SameAs, func(s api.SameAs) bool {
-		return s.Incarnation == o.record.Incarnation && s.Position >= position && s.MayBeFrom(o.record.Cluster)
+		return s.Incarnation == o.record.Incarnation && s.Position >= position && s.MayName(o.record.Cluster, o.Store)
 	})
 }
 
@@ -131,23 +137,22 @@ func (m *manyStores) enterCluster(ctx context.Context, empty bool) error {
 	return m.checkCluster(ctx)
 }
 
-// inSuccessor reports whether the cluster that inOwnCluster has found was restored from a backup of the view's, or has
-// one of the view's stores from such a backup.
-func (s *session) inSuccessor(ctx context.Context) bool {
-	if own := s.record.Cluster; own == "" || s.cluster.origin == own {
-		return own != ""
+// mayBeInSuccessor reports whether the cluster that inOwnCluster has found, or one of the view's stores there, was
+// restored from a backup. Whose backup it was is not always known.
+func (s *session) mayBeInSuccessor(ctx context.Context) bool {
+	if s.cluster.origin != "" {
+		return true
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.Timeout)
 	defer cancel()
 	stores, _ := s.Client.Stores(ctx) // the view stops either way, and its next start asks again
 	return slices.ContainsFunc(stores, func(r api.StoreRecord) bool {
-		return api.MatchStore(s.Store, r.Store) &&
-			slices.ContainsFunc(r.SameAs, func(same api.SameAs) bool { return same.Cluster == s.record.Cluster })
+		return len(r.SameAs) > 0 && api.MatchStore(s.Store, r.Store)
 	})
 }
 
 // isErasedInSuccessor reports whether the view's store, or a later one of its name, is erased in a cluster that was
-// restored as a whole from the view's.
+// restored as a whole from the view's. A store that was created there in order to erase it may have any incarnation.
 func (o *oneStore) isErasedInSuccessor(ctx context.Context) bool {
 	if o.cluster.origin == "" || o.cluster.origin != o.record.Cluster {
 		return false
@@ -155,7 +160,8 @@ func (o *oneStore) isErasedInSuccessor(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, askFor)
 	defer cancel()
 	proof, err := o.Client.StoreErased(ctx, o.Store, api.StoreErasedRequest{ListOnly: true})
-	return err == nil && proof.Erasure.Incarnation >= o.record.Incarnation
+	return err == nil &&
+		(proof.Erasure.Incarnation >= o.record.Incarnation || proof.Erasure.Time.After(o.record.Created))
 }
 
 // stopInSuccessor is for a view that cannot continue in a restored cluster, while its tables stay in use. Proofs must
@@ -164,7 +170,8 @@ func (m *manyStores) stopInSuccessor(ctx context.Context, why error) error {
 	if m.Report {
 		ctx, cancel := context.WithTimeout(ctx, m.Timeout)
 		defer cancel()
-		_, err := m.Client.ReportFollower(ctx, m.Name, api.FollowerReport{Resumes: true, FollowerSpec: m.followerSpec()})
+		report := api.FollowerReport{Resumes: true, FollowerSpec: m.followerSpec()}
+		_, err := m.Client.ReportFollower(ctx, m.Name, report)
 		m.Monitor.Reported(err)
 	}
 	return outdatedStore(why.Error())

@@ -58,7 +58,7 @@ func newManyStores(s *session) *manyStores {
 
 func (m *manyStores) follow(ctx context.Context) error {
 	err := m.read(ctx, (*client.Views).Run)
-	if errors.As(err, new(otherCluster)) && m.inSuccessor(ctx) {
+	if errors.As(err, new(otherCluster)) && m.mayBeInSuccessor(ctx) {
 		return m.stopInSuccessor(ctx, err)
 	}
 	return err

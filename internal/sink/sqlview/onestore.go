@@ -43,35 +43,52 @@ func newOneStore(s *session) *oneStore {
 	return o
 }
 
-func (o *oneStore) follow(ctx context.Context) error {
+func (o *oneStore) follow(ctx context.Context) (err error) {
 	if o.File.follows(api.DroppedType) {
-		err := o.followThroughDrops(ctx)
-		if errors.As(err, new(otherCluster)) && o.inSuccessor(ctx) {
-			return o.stopOutdated(ctx, outdatedStore(err.Error()))
+		err = o.followThroughDrops(ctx)
+	} else {
+		o.view.Reset = refuseReset
+		if err = o.read(ctx, o.view.Run); errors.Is(err, client.ErrStoreRecreated) {
+			return o.stopOutdated(ctx, o.record.errOutdated(o.Store))
 		}
-		return err
 	}
-	o.view.Reset = refuseReset
-	err := o.read(ctx, o.view.Run)
-	if errors.Is(err, client.ErrStoreRecreated) {
-		return o.stopOutdated(ctx, o.record.errOutdated(o.Store))
+	if errors.As(err, new(otherCluster)) && o.mayBeInSuccessor(ctx) {
+		return o.stopOutdated(ctx, outdatedStore(err.Error()))
 	}
 	return err
 }
 
 // stopOutdated returns why. The tables stay in use, so it first has the view listed in proofs, and follows erasures.
 func (o *oneStore) stopOutdated(ctx context.Context, why error) error {
-	read := o.record.Incarnation
-	if own, _ := o.inOwnCluster(ctx); !own { // only a restored store can be the view's
-		read = 0
-	}
+	own, _ := o.inOwnCluster(ctx)
 	if o.Report {
-		o.Monitor.Reported(o.store.ReportOutdated(ctx, o.Name, read))
+		o.Monitor.Reported(o.reportOutdated(ctx, own))
 	}
-	if failed := o.eraseOutdated(ctx); failed != nil {
+	switch erasures, failed := o.eraseOutdated(ctx); {
+	case failed != nil:
 		return fmt.Errorf("%w; following erasures failed too: %v", why, failed)
+	case erasures > 0 && !own:
+		return fmt.Errorf("%w; the view has followed this cluster's erasures, so if the original lacks one, "+
+			"rebuild the view there too", why)
 	}
 	return why
+}
+
+func (o *oneStore) reportOutdated(ctx context.Context, inOwnCluster bool) error {
+	read := o.record.Incarnation
+	if !inOwnCluster { // only a restored store can be the view's
+		read = 0
+	}
+	if !inOwnCluster && o.cluster.origin != "" { // or one that stands in for a store that the backup lacks
+		ctx, cancel := context.WithTimeout(ctx, askFor)
+		defer cancel()
+		store, err := o.Client.StoreRecord(ctx, o.Store)
+		if err != nil {
+			return err
+		}
+		read = store.Incarnation
+	}
+	return o.store.ReportOutdated(ctx, o.Name, read)
 }
 
 func refuseReset(context.Context) error { return client.ErrStoreRecreated }
@@ -238,21 +255,21 @@ func (o *oneStore) mark(ctx context.Context, r *record, last uint64) error {
 
 // eraseOutdated applies the erasures of a store whose events the view cannot apply. This is needed because
 // the view's tables stay in use.
-func (o *oneStore) eraseOutdated(ctx context.Context) error {
+func (o *oneStore) eraseOutdated(ctx context.Context) (erasures int, _ error) {
 	o.outdated = true
 	ctx, cancel := context.WithTimeout(ctx, o.Timeout)
 	defer cancel()
 	var all []api.Erasure
 	for e, err := range o.store.Erasures(ctx, 0) {
 		if err != nil {
-			return err
+			return 0, err
 		}
 		all = append(all, e)
 	}
 	for some := range slices.Chunk(all, api.MaxErasures) {
 		if err := o.erase(ctx, some, o.record.erasureMark()); err != nil {
-			return err
+			return 0, err
 		}
 	}
-	return nil
+	return len(all), nil
 }

@@ -215,6 +215,6 @@ func (r *record) outdated(ctx context.Context, store *client.Store) bool {
 
 func (r *record) errOutdated(store string) error {
 	return outdatedStore(fmt.Sprintf("store %s was recreated, recovered, or restored from an older backup: view %s, "+
-		"at position %d, has events that the store lacks; its tables stay as they are until you use "+
+		"at position %d, has events that the store lacks; its tables only follow erasures until you use "+
 		"quorate view rebuild", store, r.Name, r.Position))
 }

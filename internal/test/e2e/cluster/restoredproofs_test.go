@@ -47,16 +47,36 @@ func TestARestoreToATimeKeepsLaterFollowers(t *testing.T) {
 	p.awaits("t-1", "crm")
 }
 
-func TestARestoreToATimeNamesALaterSubscription(t *testing.T) {
+func TestARestoreToATimeAwaitsASubscriptionThatWasDeletedLater(t *testing.T) {
 	p := startRestoredProofs(t)
-	out := p.Paste(`quorate backup --all log --keep-for 1d; date '+%F %T.%6N' > then; nats ` + fetchAsCRM +
-		`quorate subscription create t-1 mailer; nats req es.t-1.write.subscription.fetch.mailer '{"erasures":true}'
-		quorate backup --all log; quorate $NEW restore --all log --up-to "$(cat then)" 2>&1`)
-	if !strings.Contains(out, "subscription mailer is younger") || strings.Contains(out, "subscription crm") {
-		t.Errorf("the restore says %s", out)
+	p.PasteSaying(`quorate subscription create t-1 mailer
+		nats req es.t-1.write.subscription.fetch.mailer '{"erasures":true}'
+		quorate backup --all dir; date '+%F %T.%6N' > then
+		quorate subscription delete t-1 mailer; quorate append t-1 q T 2; quorate backup --all dir --continue
+		quorate $NEW restore --all dir --up-to "$(cat then)"; quorate $NEW stream erase t-1 p
+		quorate $NEW stream erased t-1 p --followers --wait 1s || echo it fails`, "began after the point", "it fails")
+}
+
+// TestErasuresAreRepeatedWhateverTheIncarnation: the new cluster numbers the stores differently.
+func TestErasuresAreRepeatedWhateverTheIncarnation(t *testing.T) {
+	p := startRestoredProofs(t)
+	p.Paste(`for s in t-1 t-2; do quorate store erase $s; quorate store create $s; quorate append $s p T 1; done
+		quorate store create t-3; quorate store delete t-3; quorate store create t-3; quorate append t-3 p T 1
+		quorate backup --all dir; quorate $NEW restore --all dir --stores t-1`)
+	p.PasteSaying(`quorate $NEW store erase t-1 --incarnation 2 2>&1 || echo it fails`, "is restored here as", "it fails")
+	p.PasteSaying(`quorate $NEW store create t-3; quorate $NEW store erase t-3; quorate $NEW restore --all dir
+		quorate $NEW store info t-3 || echo it stays out`, "it stays out")
+}
+
+func TestACopyThatReplacesItsOriginalHasItsErasures(t *testing.T) {
+	p := startRestoredProofs(t)
+	p.Paste(`quorate append t-1 ann T '"secret"'; quorate store copy t-1 then
+		quorate stream erase t-1 ann; quorate store delete t-1; quorate store copy then t-1`)
+	if out := p.Paste("quorate export t-1"); strings.Contains(out, "secret") || !strings.Contains(out, `"stream":"p"`) {
+		t.Errorf("the store has %s", out)
 	}
-	p.PasteSaying(`quorate store delete t-1; quorate restore t-1 log --up-to "$(cat then)" 2>&1`,
-		"subscription mailer is younger")
+	p.PasteSaying(`quorate stream erase t-2 p; quorate store delete t-2; quorate store copy then t-2 2>&1`,
+		"may be a copy of it")
 }
 
 func TestAFollowerWithoutItsUserCountsInTheStoresOfEachRun(t *testing.T) {

@@ -97,20 +97,51 @@ func viewOfAStoreErasedAfterARestore(s *viewShop) {
 	s.has("select id from people", "")
 }
 
-// viewAndAnUnrelatedRestore: the other cluster's store has the view's name and incarnation, but is from a third one.
-func viewAndAnUnrelatedRestore(s *viewShop) {
-	file, backup := s.file("people", peopleSQL), filepath.Join(s.dir, "backup")
+// viewOfAStoreThatTheBackupLacks: the operator creates the store again, in order to repeat its erasures.
+func viewOfAStoreThatTheBackupLacks(s *viewShop) {
+	file, backup := s.file("people", peopleOfStoresSQL), filepath.Join(s.dir, "backup")
+	s.moveToNewCluster(s)
+	s.tenant(2).add("a A 1")
+	s.quorate("backup", "--all", backup)
+	t := s.tenant(1)
+	t.deleteStore()
+	s.c.CreateStore(s.cl, t.name) // a higher incarnation than it will have
+	t.add("a A 1")
+	t.view("rebuild", file).Ends(0)
+	s.moveToNewCluster(t)
+	s.quorate("restore", "--all", backup)
+	s.c.CreateStore(s.cl, t.name)
+	t.add("a A 1")
+	t.erase("a")
+	t.view("run", file).Ends(1, "another cluster")
+	t.proves("people", api.FollowerUnknown)
+	t.eraseStore()
+	t.view("run", file)
+	t.acknowledged("people")
+	s.has("select id from people", "")
+}
+
+// viewAndUnrelatedRestores: another cluster's store has the view's name, and is from a backup of the same incarnation
+// number. But that was another store's, or a third cluster's.
+func viewAndUnrelatedRestores(s *viewShop) {
+	file := s.file("people", peopleSQL)
+	ofOtherStore, ofOtherCluster := filepath.Join(s.dir, "store"), filepath.Join(s.dir, "cluster")
 	s.add("a A 1", "a A 2")
 	s.view("rebuild", file).Ends(0)
+	other := s.tenant(1)
+	other.add("a A 1")
+	s.quorate("backup", other.name, ofOtherStore)
 	s.moveToNewCluster(s)
 	s.c.CreateStore(s.cl, s.name)
 	s.add("a A 1")
-	s.quorate("backup", s.name, backup)
-	s.moveToNewCluster(s)
-	s.quorate("restore", s.name, backup)
-	s.erase("a")
-	s.view("run", file).Ends(1)
-	s.has("select count(*) > 0 from people", "t")
+	s.quorate("backup", s.name, ofOtherCluster)
+	for _, backup := range []string{ofOtherStore, ofOtherCluster} {
+		s.moveToNewCluster(s)
+		s.quorate("restore", s.name, backup)
+		s.erase("a")
+		s.view("run", file).Ends(1)
+		s.has("select count(*) > 0 from people", "t")
+	}
 }
 
 // viewOfAnotherCluster: the view can move to another cluster only if that cluster has a copy of the store.
