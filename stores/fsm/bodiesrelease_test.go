@@ -17,6 +17,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"github.com/quorate/quorate/api"
+	fsys "github.com/quorate/quorate/internal/base/disk"
 	"github.com/quorate/quorate/internal/test/testevents"
 )
 
@@ -251,6 +252,49 @@ func TestAStepOfScavengingNeedsNoMoreRoomForPackedEvents(t *testing.T) {
 	if grown[true] > grown[false] {
 		t.Errorf("a step writes %d bytes for packed events, and %d for others", grown[true], grown[false])
 	}
+}
+
+// TestScavengingFitsIntoANearlyFullDisk: the file has holes, which its rewritten pages fill.
+func TestScavengingFitsIntoANearlyFullDisk(t *testing.T) {
+	f, random := openOnDisk(t, "a"), rand.New(rand.NewPCG(1, 2))
+	for round := range uint64(2) {
+		cmds := make([]Append, 8000)
+		for i := range cmds {
+			cmds[i] = cmd(fmt.Sprint("s", round*uint64(1+i%8)), api.ExpectAny, fmt.Sprint(round, "-", i))
+			cmds[i].Events[0].Data = testevents.RandomText(random, 1048)
+		}
+		f.Apply(entry(round+1, cmds...))
+	}
+	carry(t, f, eraseOf("s0"))
+	succeed(t, scrubAll(f.Scrub()))
+	allocated := func() int64 {
+		info, err := os.Stat(f.cfg.Path)
+		succeed(t, err)
+		return fsys.Allocated(info)
+	}
+	size := allocated() + 4<<20
+	f.sweep.space = func() (free, total uint64) { return uint64(size - allocated()), uint64(size) }
+	scavenge := func() error {
+		for {
+			did, err := f.Scavenge()
+			if allocated() > size {
+				t.Fatalf("the file takes %d bytes of a disk of %d", allocated(), size)
+			}
+			if err != nil || !did.More {
+				return err
+			}
+		}
+	}
+	for _, stream := range []string{"s1", "s4", "s7"} {
+		carry(t, f, &StreamChange{Op: StreamDelete, Stream: stream, Expected: api.ExpectAny, Time: testTime})
+	}
+	reader, err := f.db.Begin(false)
+	succeed(t, err)
+	err = scavenge()
+	if succeed(t, reader.Rollback()); !errors.Is(err, errNoRoom) {
+		t.Errorf("during a long read: %v", err)
+	}
+	succeed(t, scavenge())
 }
 
 // TestNoErasureIsProvedBesideDamagedHeaders flips bits in the headers, elements and keys of the pages of

@@ -388,13 +388,15 @@ func ScrubbedOnDisk(path, diskID string) (gone Gone, done Scrubbed, err error) {
 	return gone, done, err
 }
 
-// IsRestoringOnDisk reports whether a state file that is not open has an unfinished restore. It changes nothing.
-func IsRestoringOnDisk(path string) (is bool) {
+// MayBeRestoringOnDisk reports whether a state file that is not open has an unfinished restore, or may have one in its
+// log alone: it has no event, and was never scrubbed. It changes nothing.
+func MayBeRestoringOnDisk(path, diskID string) (may bool) {
 	err := readOnDisk(path, func(d *disk) (err error) {
-		is, err = (&readTx{st: d.st, disk: d}).isRestoring()
+		may, err = (&readTx{st: d.st, disk: d}).isRestoring()
+		may = may || d.st.position == 0 && d.st.keys == 0 && readScrubbed(d.tx.Bucket(bucketMeta), diskID).Time.IsZero()
 		return err
 	})
-	return is && err == nil
+	return may && err == nil
 }
 
 func readOnDisk(path string, read func(*disk) error) error {

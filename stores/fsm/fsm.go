@@ -139,6 +139,7 @@ func Open(cfg Config) (*FSM, error) {
 	}
 	f.room, f.release = sync.NewCond(&f.mu), f.file.RUnlock
 	f.sweep.limit, f.sweep.least = sweepEvents, holesAt
+	f.sweep.space = func() (free, total uint64) { return fsys.Space(filepath.Dir(f.cfg.Path)) }
 	file, err := openFile(cfg.Path, cfg)
 	if err != nil {
 		return nil, err

@@ -39,9 +39,10 @@ type sweep struct {
 	// Even a few deleted events are worth scavenging until a round completes that began when cuts had at
 	// least this value.
 	thorough atomic.Uint64
-	renewed  atomic.Bool // the file was replaced since GiveBack last examined it
-	limit    int         // records per step; set before the first step
-	least    int64       // holesAt, unless a test changes it
+	renewed  atomic.Bool                 // the file was replaced since GiveBack last examined it
+	limit    int                         // records per step; set before the first step
+	least    int64                       // holesAt, unless a test changes it
+	space    func() (free, total uint64) // of the file's disk
 
 	found atomic.Pointer[expiry] // result of the last scan of all streams; immutable
 
@@ -95,6 +96,10 @@ func (f *FSM) Scavenge() (did Scavenged, err error) {
 			return did, err
 		}
 	}
+	room, err := f.roomForStep()
+	if err != nil {
+		return did, err
+	}
 	release, err := f.acquireRoomy()
 	if errors.Is(err, berrors.ErrDatabaseNotOpen) {
 		return did, nil
@@ -107,7 +112,7 @@ func (f *FSM) Scavenge() (did Scavenged, err error) {
 	var swept map[string]uint64
 	var after string
 	err = guard(func() (err error) {
-		cuts, swept, after, err = f.findCuts(&did)
+		cuts, swept, after, err = f.findCuts(room, &did)
 		return err
 	})
 	unchanged := errors.Is(err, ErrDamaged)
@@ -163,7 +168,7 @@ func (f *FSM) streaming() bool {
 // findCuts finds the records to replace, stream by stream. after is the stream to resume at, or "" if the
 // round is complete. If a stream has more records than fit in one step, the next step resumes with that
 // stream.
-func (f *FSM) findCuts(did *Scavenged) (cuts []cut, swept map[string]uint64, after string, err error) {
+func (f *FSM) findCuts(room int, did *Scavenged) (cuts []cut, swept map[string]uint64, after string, err error) {
 	tx, err := begin(f.db, false)
 	if err != nil {
 		return nil, nil, "", err
@@ -175,7 +180,7 @@ func (f *FSM) findCuts(did *Scavenged) (cuts []cut, swept map[string]uint64, aft
 	}
 	v := readTx{st: d.st, disk: d} // only the flushed state, without the memtables
 	swept = make(map[string]uint64)
-	last, looked, room := "", 0, f.sweep.limit
+	last, looked := "", 0
 	until := f.sweep.thorough.Load()
 	thorough := until > 0 && f.sweep.done <= until
 	err = v.scan(streamKey(""), streamKey(f.sweep.after), func(key string, sealed []byte) (bool, error) {
@@ -249,7 +254,7 @@ func (v *readTx) cuts(
 			return cuts, to, err
 		}
 		for _, position := range positions {
-			if *room <= 0 {
+			if *room <= 0 || did.Bytes >= sweepBytes {
 				break
 			}
 			stored, err := v.disk.stored(position)

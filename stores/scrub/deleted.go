@@ -67,7 +67,7 @@ func (s *Scrubber) unclean(folders []string, erasures uint64) (due, kept []strin
 	defer s.files.RUnlock()
 	for _, folder := range folders {
 		path := filepath.Join(s.Dir, folder, stateFile)
-		if s.opened[folder] != nil || !s.stuck[folder] && fsm.IsRestoringOnDisk(path) {
+		if s.opened[folder] != nil || !s.stuck[folder] && fsm.MayBeRestoringOnDisk(path, s.Node.ServerID()) {
 			due = append(due, folder)
 			continue
 		}
@@ -298,7 +298,7 @@ func (d *deleted) step(folder string) (more bool, err error) {
 func (d *deleted) open(folder string) (err error) {
 	path := filepath.Join(d.Dir, folder, stateFile)
 	d.files.Lock()
-	if fsm.IsRestoringOnDisk(path) {
+	if fsm.MayBeRestoringOnDisk(path, d.Node.ServerID()) {
 		err = os.Remove(path)
 	}
 	if err == nil {

@@ -444,6 +444,7 @@ func TestAnAbandonedRestoreLeavesNothing(t *testing.T) {
 		x.person("shop", "ANNA")
 		x.must(x.cl.Store("shop").Backup(x.ctx, file, client.BackupOptions{}))
 		x.run(0, "stream erase shop ANNA_name_")
+		x.findsNothing("ANNA", x.Nodes...)
 		backup, err := client.OpenBackup(bytes.NewReader(file.Bytes()), int64(file.Len()))
 		x.must(nil, err)
 		ctx, cancel := context.WithCancel(x.ctx)
@@ -453,10 +454,16 @@ func TestAnAbandonedRestoreLeavesNothing(t *testing.T) {
 				cancel()
 			}
 		}})
-		if err == nil || len(x.search("ANNA", x.Nodes...)) == 0 {
-			t.Fatalf("the restore has ended, or has sent nothing: %v", err)
+		if err == nil {
+			t.Fatal("the restore has ended")
 		}
-		x.Nodes[2].Stop()
+		testcluster.Eventually(t, "n3 has logged the events", func() error {
+			if len(x.search("ANNA", x.Nodes[2])) == 0 {
+				return errors.New("no file has them")
+			}
+			return nil
+		})
+		x.Nodes[2].Kill() // before it flushes
 		x.run(0, "store delete then")
 		x.awaitNothing("ANNA", x.Nodes[:2]...)
 		x.Nodes[2].Start()
