@@ -47,12 +47,17 @@ func (r *restorer) leaveOut(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	found, unknown := r.erasedElsewhere(ctx)
+	found, unknown := r.erasedSince(ctx)
+	ofOriginal, others := r.erasedInTarget(ctx)
 	own, seen := len(all), make(map[api.Digest]bool)
-	all = slices.DeleteFunc(slices.Concat(all, found, r.options.Erased), func(e api.Erasure) (twice bool) {
+	all = slices.DeleteFunc(slices.Concat(all, found, ofOriginal, r.options.Erased), func(e api.Erasure) (twice bool) {
 		twice, seen[e.Hash] = seen[e.Hash], true
 		return twice
 	})
+	if slices.ContainsFunc(others, func(e api.Erasure) bool { return !seen[e.Hash] }) {
+		unknown = append(unknown, fmt.Sprintf("an earlier store %s has erased streams, and may have had these events",
+			r.store.name))
+	}
 	for some := range slices.Chunk(all, api.MaxErasures) {
 		if _, err := r.step(ctx, api.RestoreRequest{Step: api.RestoreErased, Erased: some}); err != nil {
 			return fmt.Errorf("leave erased streams out: %w", err)
@@ -64,48 +69,60 @@ func (r *restorer) leaveOut(ctx context.Context) error {
 	return nil
 }
 
-// erasedElsewhere returns the erasures that the cluster has for the backup's store. If that one is a copy that takes
-// the place of its original, the original's count too.
-func (r *restorer) erasedElsewhere(ctx context.Context) (found []api.Erasure, unknown []string) {
+// erasedInTarget returns the erasures of the deleted stores that have had the target's name, if the backup has another.
+// Those of the store that the backup's one is a copy of apply. The others may be a stranger's.
+func (r *restorer) erasedInTarget(ctx context.Context) (ofOriginal, others []api.Erasure) {
 	h, name := &r.backup.Header, r.store.name
-	found, unknown = r.erasedSince(ctx, h)
-	if h.Store == name || len(h.SameAs) == 0 {
-		return found, unknown
+	if h.Store == name {
+		return nil, nil
 	}
-	if i := slices.IndexFunc(h.SameAs, func(s api.SameAs) bool { return s.Store == name }); i >= 0 {
-		original := h.SameAs[i]
-		more, doubts := r.erasedSince(ctx,
-			&BackupHeader{Cluster: original.Cluster, Store: name, Incarnation: original.Incarnation})
-		return append(found, more...), slices.Compact(append(unknown, doubts...))
+	asking, cancel := context.WithTimeout(ctx, askPatience)
+	defer cancel()
+	// Few restores depend on this, so none fails or warns if it cannot be found out.
+	cluster, _ := r.store.client.clusterID(asking)
+	deleted, _, _ := r.store.client.heirsOf(ctx, &BackupHeader{Cluster: cluster, Store: name})
+	for _, incarnation := range deleted {
+		list, _ := r.store.listErasures(ctx, api.ErasedRequest{ReadOptions: readLocally, Deleted: incarnation})
+		if slices.ContainsFunc(h.SameAs, func(s api.SameAs) bool {
+			return s.Cluster == cluster && s.Store == name && s.Incarnation == incarnation
+		}) {
+			ofOriginal = append(ofOriginal, list...)
+		} else {
+			others = append(others, list...)
+		}
 	}
-	// The backup may not tell what it is a copy of.
-	if theirs, _ := r.erasedSince(ctx, &BackupHeader{Cluster: h.Cluster, Store: name}); len(theirs) > 0 {
-		unknown = append(unknown, fmt.Sprintf("an earlier store %s has erased streams, and %s may be a copy of it",
-			name, h.Store))
-	}
-	return found, unknown
+	return ofOriginal, others
 }
 
-// erasedSince fetches the erasures of a store, and of all later stores of the same name.
-func (r *restorer) erasedSince(ctx context.Context, h *BackupHeader) (found []api.Erasure, unknown []string) {
+var readLocally = api.ReadOptions{Consistency: api.Local}
+
+// listErasures returns what it has found, also with an error.
+func (s *Store) listErasures(ctx context.Context, q api.ErasedRequest) (found []api.Erasure, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, askPatience)
+	defer cancel()
+	for e, err := range s.erasures(ctx, q, 0) {
+		if err != nil {
+			return found, err
+		}
+		found = append(found, e)
+	}
+	return found, nil
+}
+
+// erasedSince fetches the erasures of the store that was backed up, and of all later stores of the same name.
+func (r *restorer) erasedSince(ctx context.Context) (found []api.Erasure, unknown []string) {
+	h := &r.backup.Header
 	deleted, lives, err := r.store.client.heirsOf(ctx, h)
 	if err != nil {
 		return nil, []string{err.Error()}
 	}
 	list := func(q api.ErasedRequest) error {
-		ctx, cancel := context.WithTimeout(ctx, askPatience)
-		defer cancel()
-		for e, err := range r.store.client.Store(h.Store).erasures(ctx, q, 0) {
-			if err != nil {
-				return err
-			}
-			found = append(found, e)
-		}
-		return nil
+		more, err := r.store.client.Store(h.Store).listErasures(ctx, q)
+		found = append(found, more...)
+		return err
 	}
-	local := api.ReadOptions{Consistency: api.Local}
 	for _, incarnation := range deleted {
-		if err := list(api.ErasedRequest{ReadOptions: local, Deleted: incarnation}); err != nil {
+		if err := list(api.ErasedRequest{ReadOptions: readLocally, Deleted: incarnation}); err != nil {
 			unknown = append(unknown,
 				fmt.Sprintf("store %s was deleted, and not all erasures of incarnation %d are known (%v)",
 					h.Store, incarnation, err))
@@ -115,7 +132,7 @@ func (r *restorer) erasedSince(ctx context.Context, h *BackupHeader) (found []ap
 		if err := list(api.ErasedRequest{}); err != nil {
 			unknown = append(unknown, fmt.Sprintf("store %s does not report its latest erasures (%v)", h.Store, err))
 			// Fall back to a local read, which may return some of the erasures.
-			_ = list(api.ErasedRequest{ReadOptions: local})
+			_ = list(api.ErasedRequest{ReadOptions: readLocally})
 		}
 	}
 	return found, unknown

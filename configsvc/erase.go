@@ -102,8 +102,8 @@ func (x *Eraser) lastToErase(name string, r api.StoreEraseRequest, old entry, ex
 	case exists && !isKnown && slices.ContainsFunc(old.sameAs, func(s api.SameAs) bool {
 		return s.Incarnation == limit && s.MayName("", name)
 	}):
-		return 0, api.ErrConfigNotFound.With("incarnation %d of store %s was another cluster's, and is "+
-			"restored here as incarnation %d; nothing was erased; give that one to erase it",
+		return 0, api.ErrConfigNotFound.With("incarnation %d of store %s is known here only from a "+
+			"backup, which is restored as incarnation %d; nothing was erased; give that one to erase it",
 			limit, name, old.incarnation)
 	case n > 0:
 		return left[n-1].incarnation, nil

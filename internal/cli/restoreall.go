@@ -167,7 +167,8 @@ func (c *restoreCmd) printResult(w io.Writer, r *restore.Result) {
 	printTrouble(w, r)
 	if !c.Check && r.Restored > r.Before {
 		fmt.Fprintln(w, "Rebuild the SQL views of patterns. Other views stop if they have events that are lost. "+
-			"Consumers and feeds of patterns continue, and are not told of lost events.")
+			"Consumers and feeds of patterns continue, and are not told of lost events. "+
+			"A pattern's feed to JetStream publishes all events again, with new ids.")
 		fmt.Fprintln(w, "Erasures since the recovery point are undone, so repeat them.")
 		fmt.Fprintln(w, "Note that "+laterFollowers+".")
 		fmt.Fprintln(w, "Back this cluster up to a new folder or prefix. Nothing prunes the old one, "+

@@ -153,7 +153,7 @@ func (r *StoreReport) Print(w io.Writer) {
 	PrintBackups(w, api.Erasure{Time: r.Erasure.Time})
 	for _, destination := range r.Continuous {
 		fmt.Fprintf(w, "The continuous backup to %q has it; with --keep-for, for that period and --full-every. "+
-			"No restore from there brings it back, not even to an earlier time.\n", destination)
+			"Once it has seen the erasure, it does not restore the store, not even to an earlier time.\n", destination)
 	}
 	if b := r.Backup; b != nil {
 		fmt.Fprintf(w, "The last one that was reported is of %s, at position %d.\n",

@@ -160,8 +160,14 @@ func (o *oneStore) isErasedInSuccessor(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, askFor)
 	defer cancel()
 	proof, err := o.Client.StoreErased(ctx, o.Store, api.StoreErasedRequest{ListOnly: true})
-	return err == nil &&
-		(proof.Erasure.Incarnation >= o.record.Incarnation || proof.Erasure.Time.After(o.record.Created))
+	if err != nil || proof.Erasure.Incarnation >= o.record.Incarnation {
+		return err == nil
+	}
+	// The record of an earlier store that was erased in the view's cluster is restored with one time for all changes.
+	history, err := o.Client.StoreHistory(ctx, o.Store, api.ConfigHistoryRequest{})
+	return err == nil && slices.ContainsFunc(history.Changes, func(c api.ConfigEvent) bool {
+		return c.Incarnation == proof.Erasure.Incarnation && c.Time.Before(proof.Erasure.Time)
+	})
 }
 
 // stopInSuccessor is for a view that cannot continue in a restored cluster, while its tables stay in use. Proofs must

@@ -11,6 +11,9 @@ import (
 // This loop is for one that has other events than those in the tables.
 func (o *oneStore) followThroughDrops(ctx context.Context) error {
 	o.view.Drop = func(context.Context) error { return o.drop(ctx) }
+	if err := o.dropIfErasedInSuccessor(ctx); err != nil {
+		return err
+	}
 	for {
 		err := o.read(ctx, o.view.Run)
 		if errors.Is(err, client.ErrStoreRecreated) {
@@ -20,6 +23,18 @@ func (o *oneStore) followThroughDrops(ctx context.Context) error {
 			return err
 		}
 	}
+}
+
+// dropIfErasedInSuccessor comes before the view runs, which refuses an erasure of a lower incarnation than its own.
+func (o *oneStore) dropIfErasedInSuccessor(ctx context.Context) error {
+	o.mu.Lock()
+	err := o.followCluster(ctx)
+	isErased := err == nil && o.isErasedInSuccessor(ctx)
+	o.mu.Unlock()
+	if !isErased {
+		return err
+	}
+	return o.drop(ctx)
 }
 
 // drop removes the store's rows from the tables, and resets the record to before the first event.

@@ -63,7 +63,7 @@ func TestErasuresAreRepeatedWhateverTheIncarnation(t *testing.T) {
 	p.Paste(`for s in t-1 t-2; do quorate store erase $s; quorate store create $s; quorate append $s p T 1; done
 		quorate store create t-3; quorate store delete t-3; quorate store create t-3; quorate append t-3 p T 1
 		quorate backup --all dir; quorate $NEW restore --all dir --stores t-1`)
-	p.PasteSaying(`quorate $NEW store erase t-1 --incarnation 2 2>&1 || echo it fails`, "is restored here as", "it fails")
+	p.PasteSaying(`quorate $NEW store erase t-1 --incarnation 2 2>&1 || echo it fails`, "is restored as", "it fails")
 	p.PasteSaying(`quorate $NEW store create t-3; quorate $NEW store erase t-3; quorate $NEW restore --all dir
 		quorate $NEW store info t-3 || echo it stays out`, "it stays out")
 }
@@ -75,8 +75,14 @@ func TestACopyThatReplacesItsOriginalHasItsErasures(t *testing.T) {
 	if out := p.Paste("quorate export t-1"); strings.Contains(out, "secret") || !strings.Contains(out, `"stream":"p"`) {
 		t.Errorf("the store has %s", out)
 	}
-	p.PasteSaying(`quorate stream erase t-2 p; quorate store delete t-2; quorate store copy then t-2 2>&1`,
-		"may be a copy of it")
+	// A later store of the name may be a stranger's.
+	p.PasteSaying(`quorate stream erase t-1 p --wait 0s; quorate store delete t-1
+		quorate store copy then t-1 2>&1
+		quorate export t-1`, "an earlier store t-1 has erased streams", `"stream":"p"`)
+	// The copy does not record its original if it has used that one's incarnation number.
+	p.PasteSaying(`quorate store create copy; quorate store copy t-2 copy
+		quorate stream erase t-2 p; quorate store delete t-2; quorate store copy copy t-2 2>&1`,
+		"an earlier store t-2 has erased streams")
 }
 
 func TestAFollowerWithoutItsUserCountsInTheStoresOfEachRun(t *testing.T) {

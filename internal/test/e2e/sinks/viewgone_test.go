@@ -121,6 +121,26 @@ func viewOfAStoreThatTheBackupLacks(s *viewShop) {
 	s.has("select id from people", "")
 }
 
+// viewAndAnEarlierErasure: the restored cluster has the erasure of an earlier store, and lacks the view's.
+func viewAndAnEarlierErasure(s *viewShop) {
+	file, backup := s.file("people", peopleOfStoresSQL), filepath.Join(s.dir, "backup")
+	s.moveToNewCluster(s)
+	s.tenant(2).add("a A 1")
+	t := s.tenant(1)
+	t.add("a A 1")
+	run := t.view("run", file).Says("caught up")
+	t.eraseStore()
+	t.acknowledged("people")
+	s.quorate("backup", "--all", backup)
+	s.tenant(1).add("b A 1")
+	s.gets("select id from people", "b")
+	run.Kill()
+	s.moveToNewCluster(t)
+	s.quorate("restore", "--all", backup)
+	t.view("run", file).Ends(1, "another cluster")
+	s.has("select id from people", "b")
+}
+
 // viewAndUnrelatedRestores: another cluster's store has the view's name, and is from a backup of the same incarnation
 // number. But that was another store's, or a third cluster's.
 func viewAndUnrelatedRestores(s *viewShop) {
