@@ -48,7 +48,10 @@ func (r *restorer) leaveOut(ctx context.Context) error {
 		return err
 	}
 	found, unknown := r.erasedSince(ctx)
-	ofOriginal, others := r.erasedInTarget(ctx)
+	ofOriginal, others, err := r.erasedInTarget(ctx)
+	if err != nil {
+		unknown = append(unknown, fmt.Sprintf("not all erasures of the original store are known (%v)", err))
+	}
 	own, seen := len(all), make(map[api.Digest]bool)
 	all = slices.DeleteFunc(slices.Concat(all, found, ofOriginal, r.options.Erased), func(e api.Erasure) (twice bool) {
 		twice, seen[e.Hash] = seen[e.Hash], true
@@ -70,28 +73,29 @@ func (r *restorer) leaveOut(ctx context.Context) error {
 }
 
 // erasedInTarget returns the erasures of the deleted stores that have had the target's name, if the backup has another.
-// Those of the store that the backup's one is a copy of apply. The others may be a stranger's.
-func (r *restorer) erasedInTarget(ctx context.Context) (ofOriginal, others []api.Erasure) {
+// Those of the store that the backup's one is a copy of apply. The others may be a stranger's. An error means that
+// ofOriginal is incomplete.
+func (r *restorer) erasedInTarget(ctx context.Context) (ofOriginal, others []api.Erasure, incomplete error) {
 	h, name := &r.backup.Header, r.store.name
 	if h.Store == name {
-		return nil, nil
+		return nil, nil, nil
 	}
 	asking, cancel := context.WithTimeout(ctx, askPatience)
 	defer cancel()
-	// Few restores depend on this, so none fails or warns if it cannot be found out.
+	// A user who may not read the history of the name learns of no earlier store.
 	cluster, _ := r.store.client.clusterID(asking)
 	deleted, _, _ := r.store.client.heirsOf(ctx, &BackupHeader{Cluster: cluster, Store: name})
 	for _, incarnation := range deleted {
-		list, _ := r.store.listErasures(ctx, api.ErasedRequest{ReadOptions: readLocally, Deleted: incarnation})
+		list, err := r.store.listErasures(ctx, api.ErasedRequest{ReadOptions: readLocally, Deleted: incarnation})
 		if slices.ContainsFunc(h.SameAs, func(s api.SameAs) bool {
 			return s.Cluster == cluster && s.Store == name && s.Incarnation == incarnation
 		}) {
-			ofOriginal = append(ofOriginal, list...)
+			ofOriginal, incomplete = list, err
 		} else {
 			others = append(others, list...)
 		}
 	}
-	return ofOriginal, others
+	return ofOriginal, others, incomplete
 }
 
 var readLocally = api.ReadOptions{Consistency: api.Local}
