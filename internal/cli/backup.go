@@ -133,7 +133,7 @@ func (c *backupCmd) write(e *env, w *backups.Writer, run backups.Run) (err error
 // pipe writes the backup to standard output. It cannot be read back, so it is not reported as a good backup.
 func (c *backupCmd) pipe(e *env, w *backups.Writer, done func()) error {
 	store := w.Client.Store(c.Store)
-	if err := c.answers(e, store); err != nil {
+	if _, err := c.answers(e, store); err != nil {
 		return err
 	}
 	sum, err := store.Backup(e.ctx, e.stdout, client.BackupOptions{Progress: w.Progress})

@@ -90,11 +90,10 @@ func (f *clientFlags) with(e *env, fn func(ctx context.Context, c *client.Client
 
 // answers checks, within the time limit, that a store can be read. The caller's main work has no time limit,
 // since it depends on the number of events, and the client retries forever.
-func (f *clientFlags) answers(e *env, s *client.Store) error {
+func (f *clientFlags) answers(e *env, s *client.Store) (*api.StoreInfoResponse, error) {
 	ctx, cancel := context.WithTimeout(e.ctx, f.Timeout)
 	defer cancel()
-	_, err := s.Info(ctx)
-	return err
+	return s.Info(ctx)
 }
 
 // unanswered is the error that patiently yields when a read times out. It matches nats.ErrNoResponders if its

@@ -33,9 +33,7 @@ func (c *exportCmd) Run(e *env) (err error) {
 	}
 	defer done()
 	st := cl.Store(c.Store)
-	asking, cancel := context.WithTimeout(e.ctx, c.Timeout)
-	defer cancel()
-	info, err := st.Info(asking) // before FILE is created
+	info, err := c.answers(e, st) // before FILE is created
 	if err != nil {
 		return err
 	}

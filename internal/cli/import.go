@@ -60,7 +60,7 @@ func (c *importCmd) Run(e *env) error {
 		return err
 	}
 	defer done()
-	if err := c.answers(e, cl.Store(c.Store)); err != nil {
+	if _, err := c.answers(e, cl.Store(c.Store)); err != nil {
 		return err
 	}
 	from := &counting{Reader: in}

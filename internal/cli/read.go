@@ -182,7 +182,8 @@ func (c *readCmd) events(e *env, st *client.Store, o client.ReadOptions) error {
 // leader, but a local read does not, so for a local read it is enough that the cluster answers.
 func (c *readCmd) begins(e *env, cl *client.Client) error {
 	if c.Consistency != api.Local {
-		return c.answers(e, cl.Store(c.Store))
+		_, err := c.answers(e, cl.Store(c.Store))
+		return err
 	}
 	ctx, cancel := context.WithTimeout(e.ctx, c.Timeout)
 	defer cancel()

@@ -60,7 +60,7 @@ func (c *storeCopyCmd) backUp(e *env, file *archive.Spool) error {
 		return err
 	}
 	defer done()
-	if err := c.answers(e, cl.Store(c.From)); err != nil {
+	if _, err := c.answers(e, cl.Store(c.From)); err != nil {
 		return err
 	}
 	show := newBackupShown(e, c.Quiet, "read")

@@ -379,24 +379,27 @@ func ErasuresOnDisk(path string, q ErasureQuery) (list []api.Erasure, last uint6
 	return list, last, err
 }
 
-// ScrubbedOnDisk is Gone and Scrubbed for a state file that is not open. It changes nothing.
-func ScrubbedOnDisk(path, diskID string) (gone Gone, done Scrubbed, err error) {
-	err = readOnDisk(path, func(d *disk) error {
-		gone, done = d.st.gone, readScrubbed(d.tx.Bucket(bucketMeta), diskID)
-		return nil
-	})
-	return gone, done, err
+// ScrubState is what a state file says about its scrubs.
+type ScrubState struct {
+	Gone Gone
+	Done Scrubbed
+	// MayBeRestoring is true if the state has an unfinished restore, or may have one in its log alone: it has no event,
+	// and was never scrubbed.
+	MayBeRestoring bool
 }
 
-// MayBeRestoringOnDisk reports whether a state file that is not open has an unfinished restore, or may have one in its
-// log alone: it has no event, and was never scrubbed. It changes nothing.
-func MayBeRestoringOnDisk(path, diskID string) (may bool) {
-	err := readOnDisk(path, func(d *disk) (err error) {
-		may, err = (&readTx{st: d.st, disk: d}).isRestoring()
-		may = may || d.st.position == 0 && d.st.keys == 0 && readScrubbed(d.tx.Bucket(bucketMeta), diskID).Time.IsZero()
-		return err
+// ScrubStateOnDisk reads a state file that is not open. It changes nothing.
+func ScrubStateOnDisk(path, diskID string) (s ScrubState, err error) {
+	err = readOnDisk(path, func(d *disk) error {
+		restoring, err := (&readTx{st: d.st, disk: d}).isRestoring()
+		if err != nil {
+			return err
+		}
+		done := readScrubbed(d.tx.Bucket(bucketMeta), diskID)
+		s = ScrubState{d.st.gone, done, restoring || d.st.position == 0 && d.st.keys == 0 && done.Time.IsZero()}
+		return nil
 	})
-	return may && err == nil
+	return s, err
 }
 
 func readOnDisk(path string, read func(*disk) error) error {

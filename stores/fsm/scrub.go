@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -143,7 +144,7 @@ func (s *Scrub) Step() (did Scavenged, err error) {
 	case s.unnamed < s.Erasures:
 		err = s.unname()
 	default:
-		if err = f.checkFreeList(); err == nil {
+		if err = f.checkPages(context.Background(), checkFreeList); err == nil {
 			err = s.wipe()
 		}
 	}

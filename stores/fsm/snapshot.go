@@ -24,9 +24,9 @@ const (
 	trailerSize  = 8 + 8 + 4
 )
 
-// ErrSnapshotAborted ends a snapshot stream when the file is about to be replaced under it. A new
-// one can be opened at once.
-var ErrSnapshotAborted = errors.New("the state file is being replaced; open the snapshot again")
+// ErrSnapshotAborted ends a snapshot stream, or another long read, when the file is about to be scrubbed, replaced or
+// closed. A new one can begin at once.
+var ErrSnapshotAborted = errors.New("the read gave way to an erasure, a repair or a shutdown; try again")
 
 // OpenSnapshot streams one consistent state: everything applied when it is called. size is exact. Closing
 // the stream ends the transaction, even if only a part was read. While it is open, pages that flushes free

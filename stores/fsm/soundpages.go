@@ -33,21 +33,22 @@ func checkNear(b *bolt.Bucket, ranges []boltfile.Keys) error {
 	return err
 }
 
-// checkFreeList makes sure that wiping the free pages leaves nothing unused, and destroys nothing in use. Flushes
-// continue meanwhile.
-func (f *FSM) checkFreeList() error {
+// checkPages runs a check of the file's structure. Flushes continue meanwhile.
+func (f *FSM) checkPages(ctx context.Context, check func(p *boltfile.Pages, stop func() error) error) error {
 	release, err := f.acquire()
 	if err != nil {
 		return err
 	}
 	defer release()
-	stop := f.interrupted(context.Background())
-	tx, err := beginChecked(f.db, &f.flushing, func(p *boltfile.Pages) error { return p.CheckFreeList(1, stop) })
+	tx, err := beginChecked(f.db, &f.flushing, func(p *boltfile.Pages) error { return check(p, f.interrupted(ctx)) })
 	if err != nil {
 		return err
 	}
 	return tx.Rollback()
 }
+
+// checkFreeList makes sure that wiping the free pages leaves nothing unused, and destroys nothing in use.
+func checkFreeList(p *boltfile.Pages, stop func() error) error { return p.CheckFreeList(1, stop) }
 
 func only(key []byte) boltfile.Keys { return boltfile.Keys{First: key, Last: key} }
 

@@ -40,8 +40,8 @@ func (f *FSM) Sums(after uint64, limit int) (sums []uint32, err error) {
 // records do not match their checksums. With an error it returns those that it has found.
 func (f *FSM) DamagedEvents(ctx context.Context, after uint64, limit int) (positions []uint64, err error) {
 	stop := f.interrupted(ctx)
-	if after == 0 {
-		if err := f.checkPages(stop); err != nil {
+	if after == 0 { // a repair must neither read nor write a file whose structure is damaged
+		if err := f.checkPages(ctx, (*boltfile.Pages).Check); err != nil {
 			return nil, err
 		}
 	}
@@ -54,20 +54,6 @@ func (f *FSM) DamagedEvents(ctx context.Context, after uint64, limit int) (posit
 		})
 	})
 	return positions, err
-}
-
-// checkPages keeps a repair from reading, and writing to, a file whose structure is damaged.
-func (f *FSM) checkPages(stop func() error) error {
-	release, err := f.acquire()
-	if err != nil {
-		return err
-	}
-	defer release()
-	tx, err := beginChecked(f.db, &f.flushing, func(p *boltfile.Pages) error { return p.Check(stop) })
-	if err != nil {
-		return err
-	}
-	return tx.Rollback()
 }
 
 // Item returns the record of an event, for a replica whose copy is damaged.

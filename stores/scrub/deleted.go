@@ -66,19 +66,18 @@ func (s *Scrubber) unclean(folders []string, erasures uint64) (due, kept []strin
 	s.files.RLock()
 	defer s.files.RUnlock()
 	for _, folder := range folders {
-		path := filepath.Join(s.Dir, folder, stateFile)
-		if s.opened[folder] != nil || !s.stuck[folder] && fsm.MayBeRestoringOnDisk(path, s.Node.ServerID()) {
+		if s.opened[folder] != nil {
 			due = append(due, folder)
 			continue
 		}
-		if erasures == 0 {
-			continue
-		}
-		gone, done, err := fsm.ScrubbedOnDisk(path, s.Node.ServerID())
+		state, err := fsm.ScrubStateOnDisk(filepath.Join(s.Dir, folder, stateFile), s.Node.ServerID())
 		switch {
+		case state.MayBeRestoring && !s.stuck[folder]:
+			due = append(due, folder)
+		case erasures == 0:
 		case err != nil || s.stuck[folder] || s.has(folder, damagedFile):
 			kept = append(kept, folder)
-		case done.Erasures < erasures || done.Entry < gone.Urgent() || len(s.strays(folder)) > 0:
+		case state.Done.Erasures < erasures || state.Done.Entry < state.Gone.Urgent() || len(s.strays(folder)) > 0:
 			due = append(due, folder)
 		}
 	}
@@ -298,7 +297,7 @@ func (d *deleted) step(folder string) (more bool, err error) {
 func (d *deleted) open(folder string) (err error) {
 	path := filepath.Join(d.Dir, folder, stateFile)
 	d.files.Lock()
-	if fsm.MayBeRestoringOnDisk(path, d.Node.ServerID()) {
+	if state, _ := fsm.ScrubStateOnDisk(path, d.Node.ServerID()); state.MayBeRestoring { // Open meets the error too
 		err = os.Remove(path)
 	}
 	if err == nil {
