@@ -43,7 +43,7 @@ type config struct {
 	slice               time.Duration
 	events              int
 	stores, most        int
-	makers              int
+	growing, makers     int
 	rest, idle          time.Duration
 	big                 int
 	limit               time.Duration
@@ -74,6 +74,8 @@ func main() {
 	flag.IntVar(&c.most, "most", 10_000,
 		"stores in the rows about sleeping stores, of which only Quorate is measured; 0: none")
 	flag.IntVar(&c.makers, "makers", 16, "how many of those are made at once")
+	flag.IntVar(&c.growing, "grow", 20_000,
+		"stores in the rows about a cluster that grows, up to twice -most. A thousand take about two minutes")
 	flag.BoolVar(&c.onlySleeping, "sleeping", false,
 		"only the rows about sleeping stores; needs neither nats-server nor etcd")
 	flag.DurationVar(&c.rest, "rest", 30*time.Second,
@@ -146,7 +148,7 @@ func run(ctx context.Context, c config) error {
 		b.sleeping(ctx, b.most)
 		b.across(ctx, b.most)
 		b.continuousBackup(ctx, b.most)
-		b.grow(ctx, 2*b.most)
+		b.grow(ctx, min(b.growing, 2*b.most))
 	case c.quick:
 		fmt.Println("\nleft out by -quick: 16 and 256 clients, a service of 1, 16 and 64 callers, 4 KiB, " +
 			"what users cost, HTTP, a view, a feed, many stores (idle cost, failover, restart), a big store")
@@ -163,7 +165,7 @@ func run(ctx context.Context, c config) error {
 		b.sleeping(ctx, b.most)
 		b.across(ctx, b.most)
 		b.continuousBackup(ctx, b.most)
-		b.grow(ctx, 2*b.most)
+		b.grow(ctx, min(b.growing, 2*b.most))
 		b.big(ctx)
 	}
 	if ctx.Err() != nil {
