@@ -11,6 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"github.com/quorate/quorate/internal/base/nodetls"
 	"github.com/quorate/quorate/internal/base/timing"
 	"github.com/quorate/quorate/raftnode/transport"
@@ -230,6 +232,25 @@ func (n *Node) TransportStats() transport.Stats { return n.transport.Stats() }
 
 // RemoveLog forgets everything the log holds of a group that is closed here. Durable on return.
 func (n *Node) RemoveLog(id wal.GroupID) error { return n.log.Remove(id) }
+
+// EachCommand calls fn with the commands that the log has of a closed group after the index, committed or not.
+func (n *Node) EachCommand(id wal.GroupID, after uint64, fn func(data []byte) error) error {
+	store, err := n.log.Open(id)
+	if err != nil {
+		return err
+	}
+	defer store.Close()
+	first, ferr := store.FirstIndex()
+	last, err := store.LastIndex()
+	err = errors.Join(err, ferr)
+	for index := max(first, after+1); index <= last && err == nil; index++ {
+		var e raft.Log
+		if err = store.GetLog(index, &e); err == nil && e.Type == raft.LogCommand {
+			err = fn(e.Data)
+		}
+	}
+	return err
+}
 
 // ScrubLog removes every byte of compacted entries and removed groups from the log's files.
 func (n *Node) ScrubLog() error { return n.log.Scrub() }

@@ -215,6 +215,9 @@ func (m *Manager) remove(spec replica.Spec, s *Store, why replica.CloseReason) {
 			suffix = scrub.MovedSuffix
 		}
 	}
+	if suffix == "" {
+		err = errors.Join(err, scrub.NoteLogged(m.cfg.Node, spec.Group(), m.folders.of(spec.Group())))
+	}
 	err = errors.Join(err, m.folders.setAsideAs(spec.Group().String(), suffix), m.cfg.Node.RemoveLog(spec.Group()))
 	m.findings.forget(spec.Group())
 	if why != replica.Dropped {
@@ -256,6 +259,11 @@ func (m *Manager) SetAsideUnknown(known []replica.Spec) error {
 			continue
 		}
 		m.cfg.Logger.Warn("a folder that no store's record names is moved aside", "folder", name)
+		if id := new(wal.GroupID); id.UnmarshalText([]byte(name)) == nil {
+			if err := scrub.NoteLogged(m.cfg.Node, *id, m.folders.of(*id)); err != nil {
+				m.cfg.Logger.Error("a replica is removed, but not cleanly", "folder", name, "error", err)
+			}
+		}
 		if err := m.folders.setAside(name); err != nil {
 			return err
 		}

@@ -70,6 +70,21 @@ func (f *FSM) Erase(stream string, expected int64) (*StreamChange, error) {
 	return c, err
 }
 
+// CountErasures returns how many commands of a log entry ask for an erasure.
+func CountErasures(entry []byte) (n uint64, _ error) {
+	d := decoder{share: true}
+	err := d.entry(entry)
+	for _, c := range d.changes {
+		if o, ok := c.(*once); ok {
+			c = o.change
+		}
+		if c, ok := c.(*StreamChange); ok && c.Op == StreamErase {
+			n++
+		}
+	}
+	return n, err
+}
+
 // EraseResult is the result of a StreamErase.
 type EraseResult struct {
 	Erasure api.Erasure
@@ -381,8 +396,9 @@ func ErasuresOnDisk(path string, q ErasureQuery) (list []api.Erasure, last uint6
 
 // ScrubState is what a state file says about its scrubs.
 type ScrubState struct {
-	Gone Gone
-	Done Scrubbed
+	Applied uint64
+	Gone    Gone
+	Done    Scrubbed
 	// MayBeRestoring is true if the state has an unfinished restore, or may have one in its log alone: it has no event,
 	// and was never scrubbed.
 	MayBeRestoring bool
@@ -396,7 +412,8 @@ func ScrubStateOnDisk(path, diskID string) (s ScrubState, err error) {
 			return err
 		}
 		done := readScrubbed(d.tx.Bucket(bucketMeta), diskID)
-		s = ScrubState{d.st.gone, done, restoring || d.st.position == 0 && d.st.keys == 0 && done.Time.IsZero()}
+		isNew := d.st.position == 0 && d.st.keys == 0 && done.Time.IsZero()
+		s = ScrubState{Applied: d.st.applied, Gone: d.st.gone, Done: done, MayBeRestoring: restoring || isNew}
 		return nil
 	})
 	return s, err

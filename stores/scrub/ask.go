@@ -52,6 +52,7 @@ type answer struct {
 	Last     uint64          `json:"last,omitempty"`
 	Partial  bool            `json:"partial,omitempty"` // for List: the node's replicas were damaged or incomplete
 	Busy     bool            `json:"busy,omitempty"`    // for List: the node's replica is not in removed/ yet
+	Logged   uint64          `json:"logged,omitempty"`  // for List: see loggedFile
 	Found    []found         `json:"found,omitempty"`   // for Survey
 	// Deleted is set if the field Node describes a deleted store. Compat 0.4.0: nodes of that release check
 	// this.
@@ -87,7 +88,7 @@ type Listing struct {
 	Erasures []api.Erasure
 	Last     uint64
 	Found    bool // a node that answers has a replica in removed/
-	Complete bool // a majority of the voters have a replica, so no erasure is missing
+	Complete bool // a majority of the voters have a replica, and their logs had no further erasure
 }
 
 // ListDeleted returns erasures of a deleted store, from the replica with the most erasures. voters names the
@@ -97,15 +98,18 @@ func (s *Scrubber) ListDeleted(ctx context.Context, store Store, voters []string
 	for began := time.Now(); ; {
 		var l Listing
 		peers, complete, busy := s.Host.Peers(), 0, false
-		for i, a := range s.askAll(ctx, peers, Question{Store: store, List: &q}) {
+		answers := s.askAll(ctx, peers, Question{Store: store, List: &q})
+		for _, a := range answers {
 			if a.Open && a.Last >= l.Last {
 				l = Listing{Erasures: a.Erasures, Last: a.Last, Found: true}
 			}
+		}
+		for i, a := range answers {
 			if !slices.Contains(voters, raftnode.ServerName(peers[i])) {
 				continue
 			}
 			busy = busy || a.Busy
-			if a.Open && !a.Partial && !a.Busy {
+			if a.Open && !a.Partial && !a.Busy && a.Logged <= l.Last {
 				complete++
 			}
 		}
@@ -190,6 +194,7 @@ func (s *Scrubber) listIn(folders []string, q fsm.ErasureQuery) answer {
 			continue
 		}
 		a.Partial = a.Partial && (s.has(folder, damagedFile) || s.has(folder, joinFile))
+		a.Logged = max(a.Logged, s.loggedIn(folder))
 		if last >= a.Last {
 			a.Open, a.Erasures, a.Last = true, list, last
 		}

@@ -289,6 +289,32 @@ func TestEraseAndDeleteWhileANodeIsAway(t *testing.T) {
 	})
 }
 
+// Of the replicas that answer, one has missed an erasure, and the other had it only in its log.
+func TestEraseAndDeleteBeforeAFlush(t *testing.T) {
+	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
+		x, backup := newEraser(t, testcluster.Start(t, 5)), t.TempDir()+"/shop.qbk"
+		x.run(0, "store create shop --nodes n3,n4,n5 --leaders n3")
+		x.person("shop", "ANNA")
+		x.run(0, "backup shop "+backup)
+		n3, n4, n5 := x.Nodes[2], x.Nodes[3], x.Nodes[4]
+		x.finds("ANNA", n4, "store.db")
+		x.finds("ANNA", n5, "store.db")
+		n5.Stop()
+		x.must(x.cl.Store("shop").EraseStream(x.ctx, "ANNA_name_", api.EraseRequest{}))
+		n4.Kill()
+		x.must(x.cl.StoreRecord(x.ctx, "shop")) // the config store has a leader
+		x.run(1, "store delete shop", "outcome_unknown") // only n3 carries it out
+		n3.Stop()
+		for _, n := range []*testcluster.Node{n4, n5} {
+			n.Start()
+			x.finds("ANNA", n, "removed/")
+		}
+		if said := x.run(0, "restore then "+backup); !strings.Contains(said, "may be back") {
+			x.run(1, "read then ANNA_name_") // n4 has flushed in time
+		}
+	})
+}
+
 // All nodes lose power at some point of a scrub under load, and again after they have reported "gone".
 // Nothing acknowledged is lost, and nothing erased comes back.
 func TestEraseThroughPowerCuts(t *testing.T) {
