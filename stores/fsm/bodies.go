@@ -32,6 +32,8 @@ const (
 	// values into a page, so values of other sizes waste up to half of it.
 	blockSize = (4096-16)/2 - 16 - 8 - 2
 	hasNext   = 1 << 15
+	// referencesFill is a FillPercent. A stub is longer than a reference, and the first one would split a full page.
+	referencesFill = 0.92
 )
 
 // reference says where a packed record is.

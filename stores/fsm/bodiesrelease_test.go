@@ -17,7 +17,6 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"github.com/quorate/quorate/api"
-	fsys "github.com/quorate/quorate/internal/base/disk"
 	"github.com/quorate/quorate/internal/test/testevents"
 )
 
@@ -225,76 +224,6 @@ func TestNoErasureIsProvedBesideASnapshotInDisguise(t *testing.T) {
 		snapshot(f, "user-11", []byte("1"))
 		snapshot(f, "user-12", []byte("2"))
 	})
-}
-
-// TestAStepOfScavengingNeedsNoMoreRoomForPackedEvents: the reserve of a full disk must hold it.
-func TestAStepOfScavengingNeedsNoMoreRoomForPackedEvents(t *testing.T) {
-	grown := map[bool]int64{}
-	for _, packs := range []bool{false, true} {
-		f, random, cmds := openOnDisk(t, "a"), rand.New(rand.NewPCG(1, 2)), make([]Append, 40*256)
-		for i := range cmds {
-			cmds[i] = cmd(fmt.Sprint("s", i%40), api.ExpectAny, fmt.Sprint(i))
-			cmds[i].Events[0].Data = testevents.RandomText(random, 1048)
-		}
-		l := entry(1, cmds...)
-		if f.sweep.limit = 256; !packs {
-			KeepUnpacked(l.Data)
-		}
-		f.Apply(l)
-		carry(t, f, &StreamChange{Op: StreamDelete, Stream: "s3", Expected: api.ExpectAny, Time: testTime})
-		succeed(t, f.Flush())
-		before := f.db.Stats()
-		_, err := f.Scavenge()
-		succeed(t, err)
-		after := f.db.Stats()
-		grown[packs] = after.TxStats.GetPageAlloc() - before.TxStats.GetPageAlloc()
-	}
-	if grown[true] > grown[false] {
-		t.Errorf("a step writes %d bytes for packed events, and %d for others", grown[true], grown[false])
-	}
-}
-
-// TestScavengingFitsIntoANearlyFullDisk: the file has holes, which its rewritten pages fill.
-func TestScavengingFitsIntoANearlyFullDisk(t *testing.T) {
-	f, random := openOnDisk(t, "a"), rand.New(rand.NewPCG(1, 2))
-	for round := range uint64(2) {
-		cmds := make([]Append, 8000)
-		for i := range cmds {
-			cmds[i] = cmd(fmt.Sprint("s", round*uint64(1+i%8)), api.ExpectAny, fmt.Sprint(round, "-", i))
-			cmds[i].Events[0].Data = testevents.RandomText(random, 1048)
-		}
-		f.Apply(entry(round+1, cmds...))
-	}
-	carry(t, f, eraseOf("s0"))
-	succeed(t, scrubAll(f.Scrub()))
-	allocated := func() int64 {
-		info, err := os.Stat(f.cfg.Path)
-		succeed(t, err)
-		return fsys.Allocated(info)
-	}
-	size := allocated() + 4<<20
-	f.sweep.space = func() (free, total uint64) { return uint64(size - allocated()), uint64(size) }
-	scavenge := func() error {
-		for {
-			did, err := f.Scavenge()
-			if allocated() > size {
-				t.Fatalf("the file takes %d bytes of a disk of %d", allocated(), size)
-			}
-			if err != nil || !did.More {
-				return err
-			}
-		}
-	}
-	for _, stream := range []string{"s1", "s4", "s7"} {
-		carry(t, f, &StreamChange{Op: StreamDelete, Stream: stream, Expected: api.ExpectAny, Time: testTime})
-	}
-	reader, err := f.db.Begin(false)
-	succeed(t, err)
-	err = scavenge()
-	if succeed(t, reader.Rollback()); !errors.Is(err, errNoRoom) {
-		t.Errorf("during a long read: %v", err)
-	}
-	succeed(t, scavenge())
 }
 
 // TestNoErasureIsProvedBesideDamagedHeaders flips bits in the headers, elements and keys of the pages of

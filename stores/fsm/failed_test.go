@@ -103,7 +103,7 @@ func TestNothingIsWrittenAfterAFailedStep(t *testing.T) {
 	}
 	defer release()
 	f.sweep.renewed.Store(true)
-	if n, more, err := f.punchStep(f.sweep.least); n != 0 || more || err != nil {
+	if n, more, err := f.punchStep(); n != 0 || more || err != nil {
 		t.Errorf("GiveBack: %d, %v, %v", n, more, err)
 	}
 	if !f.sweep.renewed.Load() {

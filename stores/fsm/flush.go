@@ -188,19 +188,24 @@ func (m *memtable) write(tx *bolt.Tx, manifest *runs.Manifest) error {
 
 func (m *memtable) writeEvents(tx *bolt.Tx) (err error) {
 	events, p := tx.Bucket(bucketEvents), packer{tx: tx}
-	events.FillPercent = 1 // keys are only appended in ascending order, so fill the pages
 	var key [8]byte
+	packed := 0
 	for i, rec := range m.events {
 		position := m.base.position + 1 + uint64(i)
 		if i >= m.unpacked && isLarge(rec) {
 			if rec, err = p.pack(position, rec); err != nil {
 				return err
 			}
+			packed++
 		}
 		binary.BigEndian.PutUint64(key[:], position)
 		if err := events.Put(key[:], rec); err != nil {
 			return err
 		}
+	}
+	events.FillPercent = 1 // keys are only appended in ascending order, so fill the pages
+	if packed > len(m.events)/2 {
+		events.FillPercent = referencesFill
 	}
 	return p.finish()
 }

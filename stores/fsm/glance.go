@@ -25,7 +25,7 @@ func (f *FSM) Glance(now int64) (g Glance, err error) {
 			Applied:  v.st.applied,
 			Position: v.st.position,
 			Erasures: v.st.gone.Erasures,
-			Bytes:    f.used(v.disk.tx),
+			Bytes:    f.used(v),
 			Written:  v.accepted(v.st.position),
 		}
 		g.History = v.history()

@@ -28,41 +28,11 @@ const (
 func (f *FSM) GiveBack() (bytes int64, more bool, err error) {
 	f.sweep.mu.Lock()
 	defer f.sweep.mu.Unlock()
-	return f.giveBack(16 * f.sweep.least)
+	return f.giveBack()
 }
 
-// tightDisk is the free space below which a whole step of scavenging might not fit. A step needs up to stepRoom for
-// each event: even if it reuses free pages, those may be holes.
-const (
-	tightDisk = 64 << 20
-	stepRoom  = 8 << 10
-)
-
-var errNoRoom = errors.New("the disk is nearly full, and a long read keeps freed pages in use")
-
-// roomForStep returns how many events the next step of scavenging may replace. If the disk is nearly full, it first
-// gives back what the earlier steps have freed. sweep.mu is held.
-func (f *FSM) roomForStep() (events int, _ error) {
-	if free, total := f.sweep.space(); free >= tightDisk || total == 0 {
-		return f.sweep.limit, nil
-	}
-	for more := true; more; {
-		_, more, _ = f.giveBack(f.sweep.least) // if it fails, the steps become smaller
-	}
-	release, err := f.acquire()
-	if err != nil {
-		return 0, err
-	}
-	defer release()
-	free, _ := f.sweep.space()
-	if pinned := f.db.Stats().PendingPageN * f.db.Info().PageSize; uint64(pinned) > free {
-		return 0, errNoRoom
-	}
-	return max(1, min(f.sweep.limit, int(free/4/stepRoom))), nil
-}
-
-// giveBack is GiveBack. In a large file, it leaves up to most bytes of free pages. sweep.mu is held.
-func (f *FSM) giveBack(most int64) (bytes int64, more bool, err error) {
+// giveBack is GiveBack. sweep.mu is held.
+func (f *FSM) giveBack() (bytes int64, more bool, err error) {
 	if f.sweep.settled && !f.sweep.renewed.Load() || f.nothingGone() || f.streaming() {
 		return 0, false, nil
 	}
@@ -75,13 +45,13 @@ func (f *FSM) giveBack(most int64) (bytes int64, more bool, err error) {
 	}
 	defer release()
 	err = guard(func() error {
-		bytes, more, err = f.punchStep(most)
+		bytes, more, err = f.punchStep()
 		return err
 	})
 	return bytes, more, err
 }
 
-func (f *FSM) punchStep(most int64) (bytes int64, more bool, err error) {
+func (f *FSM) punchStep() (bytes int64, more bool, err error) {
 	f.flushing.Lock()
 	defer f.flushing.Unlock()
 	if f.failure() != nil {
@@ -98,7 +68,7 @@ func (f *FSM) punchStep(most int64) (bytes int64, more bool, err error) {
 		return 0, false, err
 	}
 	defer file.Close()
-	worth, pending, err := f.worthHoles(file, most)
+	worth, pending, err := f.worthHoles(file)
 	if !worth || err != nil {
 		f.sweep.holes, f.sweep.settled = 0, err == nil && !pending
 		return 0, false, err
@@ -116,7 +86,7 @@ func (f *FSM) punchStep(most int64) (bytes int64, more bool, err error) {
 
 // worthHoles reports whether enough of the file is free but still allocated. No holes may be punched while
 // pages are pending, that is, while a reader can still see their old content. flushing is held.
-func (f *FSM) worthHoles(file *os.File, most int64) (worth, pending bool, err error) {
+func (f *FSM) worthHoles(file *os.File) (worth, pending bool, err error) {
 	tx, err := begin(f.db, true) // makes bbolt release the pages that no reader needs, and update its statistics
 	if err != nil {
 		return false, false, err
@@ -134,7 +104,11 @@ func (f *FSM) worthHoles(file *os.File, most int64) (worth, pending bool, err er
 		return false, false, err
 	}
 	used := size - int64(stats.FreePageN)*int64(f.db.Info().PageSize)
-	return fsys.Allocated(fi)-used > max(f.sweep.least, min(used/16, most)), false, nil
+	least := max(f.sweep.least, min(used/16, 16*f.sweep.least))
+	if f.sweep.isTight() { // the free pages of many small files add up
+		least = f.sweep.least / 16
+	}
+	return fsys.Allocated(fi)-used > least, false, nil
 }
 
 // puncher finds free pages that still occupy disk blocks.

@@ -15,7 +15,6 @@ type memtable struct {
 	keys     *keyMap // keys that were put or deleted; nil if there are none
 	touched  bool    // keys has unpublished changes
 	arena    []byte  // records are allocated from it
-	unpacked int     // so many of the first events stay unpacked
 	unsynced uint64  // approximate size in bytes
 
 	shownKeys *keyMap // keys as published; never changes
@@ -27,6 +26,8 @@ type layer struct {
 	base   state
 	events [][]byte // event records, starting at position base.position+1
 	names  []string // stream names, starting at stream number base.streams+1
+
+	unpacked int // so many of the first events stay unpacked
 }
 
 func (l *layer) record(position uint64) []byte {

@@ -415,7 +415,7 @@ func (f *FSM) Info() (info Info, err error) {
 // measure returns the fields of Info that come from the file. The caller has acquired the file.
 func (f *FSM) measure() (bytes int64, restoring bool, err error) {
 	err = f.readAcquired(nil, func(v *readTx, _ overlaid) (err error) {
-		bytes = f.used(v.disk.tx)
+		bytes = f.used(v)
 		restoring, err = v.isRestoring()
 		return err
 	})

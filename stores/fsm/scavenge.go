@@ -27,9 +27,6 @@ const (
 	sweepEvents = 4096
 	sweepBytes  = 4 << 20
 	sweepKeys   = 10_000 // the most streams that a step examines
-	// packedCost is how many events a packed one counts as. Its pages of bodies and their neighbours are rewritten too,
-	// and a step must fit into the reserve of a small, full disk.
-	packedCost = 4
 )
 
 // sweep holds the state of scavenging and expiry between steps. It is lost on Close, so after reopening,
@@ -71,6 +68,7 @@ type Scavenged struct {
 type cut struct {
 	position uint64
 	stub     []byte
+	growth   int  // see growthOf
 	heals    bool // the record is damaged instead, and stub is a sound copy
 }
 
@@ -96,10 +94,19 @@ func (f *FSM) Scavenge() (did Scavenged, err error) {
 			return did, err
 		}
 	}
-	room, err := f.roomForStep()
-	if err != nil {
-		return did, err
+	f.makeRoom()
+	for events := f.sweep.limit; ; events = did.Events / 2 {
+		switch did, err = f.scavengeUpTo(events); {
+		case err == nil:
+			return did, nil
+		case !errors.Is(err, errStepTooLarge) || did.Events <= 1:
+			return Scavenged{}, err
+		}
 	}
+}
+
+// scavengeUpTo performs a step of at most so many events. sweep.mu is held.
+func (f *FSM) scavengeUpTo(events int) (did Scavenged, err error) {
 	release, err := f.acquireRoomy()
 	if errors.Is(err, berrors.ErrDatabaseNotOpen) {
 		return did, nil
@@ -112,7 +119,7 @@ func (f *FSM) Scavenge() (did Scavenged, err error) {
 	var swept map[string]uint64
 	var after string
 	err = guard(func() (err error) {
-		cuts, swept, after, err = f.findCuts(room, &did)
+		cuts, swept, after, err = f.findCuts(events, &did)
 		return err
 	})
 	unchanged := errors.Is(err, ErrDamaged)
@@ -120,8 +127,8 @@ func (f *FSM) Scavenge() (did Scavenged, err error) {
 		err = guard(func() error { return f.replace(cuts, swept) })
 	}
 	release()
-	if unchanged || errors.Is(err, errLeftAlone) {
-		return Scavenged{}, err
+	if unchanged || isUnwritten(err) {
+		return did, err
 	}
 	if err != nil {
 		f.fail(err)
@@ -133,6 +140,13 @@ func (f *FSM) Scavenge() (did Scavenged, err error) {
 	}
 	did.More = after != ""
 	return did, nil
+}
+
+// beThorough has the next round scavenge even a few deleted events, and returns the value of cuts at which it begins.
+// The FSM's mu is held.
+func (s *sweep) beThorough() uint64 {
+	s.thorough.Store(s.cuts.Load() + 1)
+	return s.cuts.Add(1)
 }
 
 // Tidy reports whether Scavenge and GiveBack have nothing left to do. It reads no file, and does not wait:
@@ -261,9 +275,7 @@ func (v *readTx) cuts(
 			if err != nil {
 				return cuts, to, err
 			}
-			if *room--; isReference(stored) {
-				*room -= packedCost - 1
-			}
+			*room--
 			value := v.disk.packed.recordOf(position, stored)
 			front, err := decodeFront(position, value)
 			if err != nil {
@@ -279,7 +291,7 @@ func (v *readTx) cuts(
 			if err != nil {
 				return cuts, to, err
 			}
-			cuts = append(cuts, cut{position: position, stub: stub})
+			cuts = append(cuts, cut{position: position, stub: stub, growth: growthOf(position, stored, stub)})
 			to++
 			did.Events++
 			did.Bytes += max(0, len(value)-len(stub))
@@ -295,12 +307,18 @@ func (f *FSM) replace(cuts []cut, swept map[string]uint64) error {
 	defer f.flushing.Unlock()
 	err := f.failure() // the failure may be a commit with an unknown outcome
 	if err == nil {
-		err = within(f.db, false, func(tx *bolt.Tx) error { return checkPagesOf(tx, cuts, swept) })
+		err = within(f.db, false, func(tx *bolt.Tx) error {
+			size, err := checkPagesOf(tx, cuts, swept)
+			if err != nil {
+				return err
+			}
+			return f.checkRoom(cuts, size)
+		})
 	}
 	if err == nil {
 		err = guard(func() error { return f.writeStubs(cuts, swept) })
 	}
-	if err != nil && !errors.Is(err, errLeftAlone) {
+	if err != nil && !isUnwritten(err) {
 		f.end(err) // under f.flushing, so that no flush starts after the failure
 	}
 	return err

@@ -125,8 +125,7 @@ type Scrub struct {
 func (f *FSM) Scrub() *Scrub {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.sweep.thorough.Store(f.sweep.cuts.Load() + 1)
-	return &Scrub{Gone: f.state.gone, f: f, file: f.files, round: f.sweep.cuts.Add(1), unnamed: f.scrubbed.Erasures}
+	return &Scrub{Gone: f.state.gone, f: f, file: f.files, round: f.sweep.beThorough(), unnamed: f.scrubbed.Erasures}
 }
 
 // Step does a bounded part of the work. The caller should repeat it while More is true.

@@ -18,19 +18,26 @@ import (
 // errLeftAlone means that a transaction was given up because of damage, and the file is unchanged.
 var errLeftAlone = fmt.Errorf("%w", ErrDamaged)
 
-// checkNear is Pages.CheckNear. No commit may have followed the bucket's read transaction.
-func checkNear(b *bolt.Bucket, ranges []boltfile.Keys) error {
-	if len(ranges) == 0 {
-		return nil
+// nearPages checks the pages around changes, and adds up their size. It keeps the first error.
+type nearPages struct {
+	size int
+	err  error
+}
+
+// check is Pages.CheckNear. No commit may have followed the bucket's read transaction.
+func (n *nearPages) check(b *bolt.Bucket, ranges []boltfile.Keys) {
+	if len(ranges) == 0 || n.err != nil {
+		return
 	}
 	pages, err := boltfile.PagesOf(b.Tx())
 	if err == nil {
-		err = pages.CheckNear(b, ranges)
+		var size int
+		size, err = pages.CheckNear(b, ranges)
+		n.size += size
 	}
-	if errors.Is(err, boltfile.ErrPages) {
-		return fmt.Errorf("%w: %w", errLeftAlone, err)
+	if n.err = err; errors.Is(err, boltfile.ErrPages) {
+		n.err = fmt.Errorf("%w: %w", errLeftAlone, err)
 	}
-	return err
 }
 
 // checkPages runs a check of the file's structure. Flushes continue meanwhile.
@@ -52,8 +59,8 @@ func checkFreeList(p *boltfile.Pages, stop func() error) error { return p.CheckF
 
 func only(key []byte) boltfile.Keys { return boltfile.Keys{First: key, Last: key} }
 
-// checkPagesOf checks the pages that a step of scavenging changes.
-func checkPagesOf(tx *bolt.Tx, cuts []cut, swept map[string]uint64) error {
+// checkPagesOf checks the pages that a step of scavenging changes, and returns their size.
+func checkPagesOf(tx *bolt.Tx, cuts []cut, swept map[string]uint64) (size int, _ error) {
 	events := tx.Bucket(bucketEvents)
 	var positions, blocks, marks []boltfile.Keys
 	for _, c := range cuts {
@@ -62,8 +69,11 @@ func checkPagesOf(tx *bolt.Tx, cuts []cut, swept map[string]uint64) error {
 	for name := range swept {
 		marks = append(marks, only([]byte(name)))
 	}
-	if err := cmp.Or(checkNear(events, positions), checkNear(tx.Bucket(bucketSwept), marks)); err != nil {
-		return err
+	var near nearPages
+	near.check(events, positions)
+	near.check(tx.Bucket(bucketSwept), marks)
+	if near.err != nil {
+		return 0, near.err
 	}
 	for _, c := range cuts {
 		if ref, ok := referenceOf(c.position, events.Get(u64(c.position))); ok && tx.Bucket(bucketBodies) != nil {
@@ -71,7 +81,8 @@ func checkPagesOf(tx *bolt.Tx, cuts []cut, swept map[string]uint64) error {
 			blocks = append(blocks, boltfile.Keys{First: u64(first), Last: u64(last)})
 		}
 	}
-	return checkNear(tx.Bucket(bucketBodies), blocks)
+	near.check(tx.Bucket(bucketBodies), blocks)
+	return near.size, near.err
 }
 
 // checkKeysOf checks the pages that have the names of the erased streams, those from which their keys were dropped,
@@ -94,8 +105,11 @@ func checkKeysOf(tx *bolt.Tx, streams map[uint64]string) error {
 		marks, numbers = append(marks, only([]byte(name))), append(numbers, only(u64(number)))
 	}
 	keys := tx.Bucket(bucketKeys)
-	err := cmp.Or(checkNear(keys, append(redacted, dropped...)), checkNear(tx.Bucket(bucketSwept), marks),
-		checkNear(tx.Bucket(bucketNames), numbers))
+	var near nearPages
+	near.check(keys, append(redacted, dropped...))
+	near.check(tx.Bucket(bucketSwept), marks)
+	near.check(tx.Bucket(bucketNames), numbers)
+	err := near.err
 	for i := 0; i < len(dropped) && err == nil; i++ {
 		err = cmp.Or(checkNeighbours(keys, dropped[i].First), checkLookalikes(keys, dropped[i].First))
 	}

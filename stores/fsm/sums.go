@@ -128,8 +128,8 @@ func (f *FSM) Heal(position uint64, item []byte) error {
 	case err != nil:
 		return err
 	}
-	err = f.replace([]cut{{position, item, true}}, nil)
-	if err != nil && !errors.Is(err, errLeftAlone) {
+	err = f.replace([]cut{{position: position, stub: item, heals: true}}, nil)
+	if err != nil && !isUnwritten(err) {
 		f.fail(err)
 	}
 	return err

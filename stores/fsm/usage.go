@@ -11,8 +11,10 @@ import (
 // This file has the queries that a leader makes before it proposes an append to a store with limits. The
 // results are not part of the replicated state, and may differ between replicas.
 
-// Bytes returns the size of the state: the file's pages that are in use, plus unflushed data.
-func (f *FSM) Bytes() (int64, error) { return f.bytesBy(f.used) }
+// Bytes returns the size of the state: the file's pages that are in use, plus unflushed data at its full size.
+func (f *FSM) Bytes() (int64, error) {
+	return f.bytesBy(func(tx *bolt.Tx) int64 { return pagesInUse(tx) + int64(f.unsynced()) })
+}
 
 func (f *FSM) bytesBy(size func(*bolt.Tx) int64) (int64, error) {
 	release, err := f.acquire()
@@ -50,7 +52,35 @@ func (f *FSM) BytesAgainst(limit int64) (int64, error) {
 	return f.bytesBy(pagesInUse) // what has arrived since may shrink too
 }
 
-func (f *FSM) used(tx *bolt.Tx) int64 { return pagesInUse(tx) + int64(f.pending.Load()+f.held.Load()) }
+// Squeeze has scavenging remove the deleted events that it would leave for later. It is for a store that is full.
+func (f *FSM) Squeeze() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.sweep.thorough.Load() < f.sweep.cuts.Load() {
+		f.sweep.beThorough()
+	}
+}
+
+// used is Bytes for reports, and so for bills. Among many busy stores a flush can be many seconds away, so large events
+// count as if they were packed.
+func (f *FSM) used(v *readTx) int64 {
+	return pagesInUse(v.disk.tx) + max(0, int64(f.unsynced())-v.upper.packingSaves()-v.lower.packingSaves())
+}
+
+// packingSaves estimates how many bytes a flush saves. It compresses the first 64 KiB, and a sixteenth of the rest.
+func (l *layer) packingSaves() int64 {
+	var p packer
+	var all, sampled, saved int64
+	for _, record := range l.events[l.unpacked:] {
+		if size := int64(len(record)); isLarge(record) {
+			if sampled <= 64<<10+all/16 {
+				sampled, saved = sampled+size, saved+size-int64(len(p.bodyOf(record)))
+			}
+			all += size
+		}
+	}
+	return saved * all / max(sampled, 1)
+}
 
 func pagesInUse(tx *bolt.Tx) int64 {
 	stats := tx.DB().Stats()

@@ -130,6 +130,7 @@ func (s *writer) tooFull(l *api.Limits) *api.Error {
 		e.RetryAfterMS = 10
 		return e
 	}
+	s.Machine.Squeeze()
 	return api.ErrStoreFull.With("store %s has %d bytes, and its limit max_bytes is %d; nothing was written; "+
 		"raise the limit (%s), or use another store", s.Name(), n, l.MaxBytes, s.raise("max-bytes"))
 }

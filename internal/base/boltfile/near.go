@@ -18,24 +18,28 @@ type Keys struct{ First, Last []byte }
 // the way to each key, and their neighbours, with which they may merge. Given a wrong length or offset, bbolt would
 // copy the bytes of one value into another, and deleting the first would leave them there. Among keys that are out of
 // order, Delete can miss one without an error. With a wrong number of overflow pages, it frees pages that are in use.
+// size is the bytes of all those pages.
 //
 // b is a top-level bucket of the commit, and has no buckets. No range may lie inside another. Like Check, it must be
 // called in Guard.
-func (p *Pages) CheckNear(b *bolt.Bucket, ranges []Keys) error {
+func (p *Pages) CheckNear(b *bolt.Bucket, ranges []Keys) (size int, _ error) {
 	if len(ranges) == 0 {
-		return nil
+		return 0, nil
 	}
-	if b.Root() == 0 { // its only leaf is inside a page of the root bucket
-		return nearby{p, nil}.check(p.root, place{}, 0)
+	n, root := nearby{Pages: p}, p.root
+	if b.Root() != 0 { // otherwise its only leaf is inside a page of the root bucket
+		slices.SortFunc(ranges, func(a, b Keys) int { return bytes.Compare(a.First, b.First) })
+		n.ranges, root = ranges, uint64(b.Root())
 	}
-	slices.SortFunc(ranges, func(a, b Keys) int { return bytes.Compare(a.First, b.First) })
-	return nearby{p, ranges}.check(uint64(b.Root()), place{}, 0)
+	err := n.check(root, place{}, 0)
+	return n.checked, err
 }
 
 // nearby is one run of CheckNear. Without ranges, it checks all pages of the root bucket.
 type nearby struct {
 	*Pages
-	ranges []Keys
+	ranges  []Keys
+	checked int // bytes
 }
 
 // bounds are the keys from low on and, unless it is nil, below high.
@@ -45,8 +49,9 @@ type bounds struct{ low, high []byte }
 type place struct{ own, wide bounds }
 
 // check checks a page, and those of its children that hold one of the keys or lie beside one that does.
-func (n nearby) check(id uint64, at place, depth int) error {
+func (n *nearby) check(id uint64, at place, depth int) error {
 	page := n.page(id)
+	n.checked += len(page)
 	all, ok := at.own.elements(page)
 	size := headerSize
 	for _, e := range all {
