@@ -215,10 +215,9 @@ func (m *Manager) remove(spec replica.Spec, s *Store, why replica.CloseReason) {
 			suffix = scrub.MovedSuffix
 		}
 	}
-	if suffix == "" {
-		err = errors.Join(err, scrub.NoteLogged(m.cfg.Node, spec.Group(), m.folders.of(spec.Group())))
+	if why != replica.Dropped || m.mayForgetLog(spec.Group()) {
+		err = errors.Join(err, m.folders.setAsideAs(spec.Group().String(), suffix), m.cfg.Node.RemoveLog(spec.Group()))
 	}
-	err = errors.Join(err, m.folders.setAsideAs(spec.Group().String(), suffix), m.cfg.Node.RemoveLog(spec.Group()))
 	m.findings.forget(spec.Group())
 	if why != replica.Dropped {
 		m.Heads.Withdraw(spec.Name, spec.Incarnation)
@@ -226,6 +225,17 @@ func (m *Manager) remove(spec replica.Spec, s *Store, why replica.CloseReason) {
 	if err != nil {
 		m.cfg.Logger.Error("a replica is removed, but not cleanly", "store", spec.Name, "error", err)
 	}
+}
+
+// mayForgetLog notes the erasures that only the log of a deleted store has. If it cannot, the log and the folder must
+// stay until the next start.
+func (m *Manager) mayForgetLog(id wal.GroupID) bool {
+	err := scrub.NoteLogged(m.cfg.Node, id, m.folders.of(id))
+	if err != nil {
+		m.cfg.Logger.Error("a deleted store's files are not moved aside until the node restarts",
+			"folder", id.String(), "error", err)
+	}
+	return err == nil
 }
 
 // SetAsideUnknown moves every folder that belongs to none of the specs out of stores/, and makes the log
@@ -258,12 +268,11 @@ func (m *Manager) SetAsideUnknown(known []replica.Spec) error {
 		if keep[name] {
 			continue
 		}
-		m.cfg.Logger.Warn("a folder that no store's record names is moved aside", "folder", name)
-		if id := new(wal.GroupID); id.UnmarshalText([]byte(name)) == nil {
-			if err := scrub.NoteLogged(m.cfg.Node, *id, m.folders.of(*id)); err != nil {
-				m.cfg.Logger.Error("a replica is removed, but not cleanly", "folder", name, "error", err)
-			}
+		if id := new(wal.GroupID); id.UnmarshalText([]byte(name)) == nil && !m.mayForgetLog(*id) {
+			keep[name] = true
+			continue
 		}
+		m.cfg.Logger.Warn("a folder that no store's record names is moved aside", "folder", name)
 		if err := m.folders.setAside(name); err != nil {
 			return err
 		}
