@@ -49,6 +49,7 @@ type sweep struct {
 	done  uint64     // value of cuts when the last completed round began
 	holes int64      // file offset at which GiveBack resumes
 
+	skipped bool // the current round has left out a stream for lack of room, so it does not count
 	settled bool // GiveBack found nothing to do, and nothing has been freed since
 
 	aged                string // the stream at which expiry resumes; agedRound and agedDone are like round and done
@@ -84,7 +85,7 @@ func (f *FSM) Scavenge() (did Scavenged, err error) {
 	f.sweep.mu.Lock()
 	defer f.sweep.mu.Unlock()
 	if f.sweep.after == "" {
-		f.sweep.round = f.sweep.cuts.Load()
+		f.sweep.round, f.sweep.skipped = f.sweep.cuts.Load(), false
 	}
 	if f.nothingGone() || f.sweep.done == f.sweep.round+1 || f.streaming() {
 		return did, nil
@@ -97,6 +98,8 @@ func (f *FSM) Scavenge() (did Scavenged, err error) {
 	f.makeRoom()
 	for events := f.sweep.limit; ; events = did.Events / 2 {
 		switch did, err = f.scavengeUpTo(events); {
+		case err == nil && !did.More && f.sweep.skipped:
+			return did, ErrNoRoom
 		case err == nil:
 			return did, nil
 		case !errors.Is(err, errStepTooLarge) || did.Events <= 1:
@@ -135,7 +138,7 @@ func (f *FSM) scavengeUpTo(events int) (did Scavenged, err error) {
 		return did, err
 	}
 	f.sweep.after = after
-	if after == "" {
+	if after == "" && !f.sweep.skipped {
 		f.sweep.done = f.sweep.round + 1
 	}
 	did.More = after != ""
@@ -197,6 +200,7 @@ func (f *FSM) findCuts(room int, did *Scavenged) (cuts []cut, swept map[string]u
 	last, looked := "", 0
 	until := f.sweep.thorough.Load()
 	thorough := until > 0 && f.sweep.done <= until
+	mayGrow := f.sweep.mayGrow()
 	err = v.scan(streamKey(""), streamKey(f.sweep.after), func(key string, sealed []byte) (bool, error) {
 		name := key[len(streamKey("")):]
 		looked++
@@ -221,9 +225,13 @@ func (f *FSM) findCuts(room int, did *Scavenged) (cuts []cut, swept map[string]u
 			last = name
 			return true, err
 		}
-		to := from
+		to, others, didOthers := from, len(cuts), *did
 		if cuts, to, err = v.cuts(name, from, s.first, &room, cuts, did); err != nil {
 			return false, err
+		}
+		if !mayGrow && growsMuch(cuts[others:], s.first-from) { // the other streams may make room
+			cuts, *did, last, f.sweep.skipped = cuts[:others], didOthers, name, true
+			return true, nil
 		}
 		if to > from {
 			swept[name] = to

@@ -12,8 +12,9 @@ import (
 const tightDisk = 64 << 20
 
 var (
-	errNoRoom       = errors.New("the disk is too full to remove deleted events; free some space on it")
-	errStepTooLarge = fmt.Errorf("%w", errNoRoom) // a step with fewer events may fit
+	// ErrNoRoom means that scavenging waits. The FSM keeps running.
+	ErrNoRoom       = errors.New("the disk is too full to remove deleted events; free some space on it")
+	errStepTooLarge = fmt.Errorf("%w", ErrNoRoom) // a step with fewer events may fit
 )
 
 func (s *sweep) isTight() bool {
@@ -32,20 +33,36 @@ func (f *FSM) makeRoom() {
 func (f *FSM) checkRoom(cuts []cut, pages int) error {
 	free, total := f.sweep.space()
 	stats := f.db.Stats()
-	need, growth := pages+8*(stats.FreePageN+stats.PendingPageN), 0 // each commit writes the free list
+	need, most := pages+8*(stats.FreePageN+stats.PendingPageN), free/4 // each commit writes the free list
 	for _, c := range cuts {
-		need, growth = need+len(c.stub), growth+c.growth
+		need += len(c.stub)
+	}
+	if len(cuts) == 1 { // no step is smaller
+		most = free / 4 * 3
 	}
 	switch pinned := stats.PendingPageN * f.db.Info().PageSize; {
 	case total == 0:
 	case free < tightDisk && uint64(pinned) > free:
-		return fmt.Errorf("%w, or wait for a long read to end", errNoRoom)
-	case growth > 0 && free < min(tightDisk, total/8):
-		return errNoRoom
-	case uint64(need) > free/4:
+		return fmt.Errorf("%w, or wait for a long read to end", ErrNoRoom)
+	case uint64(need) > most:
 		return errStepTooLarge
 	}
 	return nil
+}
+
+// mayGrow reports whether the disk has room for stubs that are longer than their events.
+func (s *sweep) mayGrow() bool {
+	free, total := s.space()
+	return free >= min(tightDisk, total/8)
+}
+
+// growsMuch reports whether so many stubs would grow the file by more than a few pages. The cuts are the first of them.
+func growsMuch(cuts []cut, stubs uint64) bool {
+	growth := 0
+	for _, c := range cuts {
+		growth += c.growth
+	}
+	return growth > 0 && uint64(growth)*stubs/uint64(len(cuts)) > 64<<10
 }
 
 // growthOf estimates by how much a stub grows the file. It is longer than a reference, and a hole among the bodies may
@@ -56,4 +73,4 @@ func growthOf(position uint64, stored, stub []byte) int {
 }
 
 // isUnwritten reports whether the error has left the file as it was.
-func isUnwritten(err error) bool { return errors.Is(err, errLeftAlone) || errors.Is(err, errNoRoom) }
+func isUnwritten(err error) bool { return errors.Is(err, errLeftAlone) || errors.Is(err, ErrNoRoom) }

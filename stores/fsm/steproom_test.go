@@ -62,7 +62,7 @@ func TestScavengingFitsIntoANearlyFullDisk(t *testing.T) {
 	reader, err := f.db.Begin(false)
 	succeed(t, err)
 	err = scavenge()
-	if succeed(t, reader.Rollback()); !errors.Is(err, errNoRoom) {
+	if succeed(t, reader.Rollback()); !errors.Is(err, ErrNoRoom) {
 		t.Errorf("during a long read: %v", err)
 	}
 	succeed(t, scavenge())
@@ -80,23 +80,40 @@ func TestScavengingBesideUnpackedEvents(t *testing.T) {
 	succeed(t, scavenge())
 }
 
+// TestStubsThatOutgrowTheirEventsLeaveRoom: they wait, and hold up no other stream.
 func TestStubsThatOutgrowTheirEventsLeaveRoom(t *testing.T) {
 	f, cmds := openOnDisk(t, "a"), make([]Append, 20_000)
 	for i := range cmds {
-		cmds[i] = cmd("s", api.ExpectAny, fmt.Sprintf("%0250d", i))
+		cmds[i] = cmd([]string{"few", "many"}[min(i/10, 1)], api.ExpectAny, fmt.Sprintf("%0250d", i))
 		cmds[i].Events[0].Data = fmt.Appendf(nil, "%q", strings.Repeat("0", 800))
 	}
 	f.Apply(entry(1, cmds...))
-	scavenge := onFullDisk(t, f, 2<<20)
-	deleteStreams(t, f, "s")
+	fillWith(t, f, 100, 100, func(random *rand.Rand) []byte { return testevents.RandomText(random, 100_000) })
+	scavenge := onFullDisk(t, f, 3<<20)
+	deleteStreams(t, f, "many")
 	err := scavenge()
-	if free, total := f.sweep.space(); !errors.Is(err, errNoRoom) || free < total/10 {
-		t.Errorf("%d bytes of %d are left: %v", free, total, err)
+	if free, total := f.sweep.space(); !errors.Is(err, ErrNoRoom) || free < total/10 {
+		t.Fatalf("%d bytes of %d are left: %v", free, total, err)
 	}
-	f.sweep.space = func() (free, total uint64) { return 1 << 30, 1 << 30 }
-	if did, err := f.Scavenge(); err != nil || did.Events == 0 {
-		t.Errorf("with room: %+v, %v", did, err)
+	carry(t, f, eraseOf("few"))
+	if did, err := f.Scavenge(); did.Events != 10 {
+		t.Errorf("a small erasure: %+v, %v", did, err)
 	}
+	for i := range 10 {
+		deleteStreams(t, f, fmt.Sprint("s", i))
+	}
+	for range 2 { // the rest of this round, and one that frees the large events
+		scavenge()
+	}
+	succeed(t, errors.Join(scavenge(), f.Verify(t.Context())))
+}
+
+func TestScavengingTheLargestUnpackedEvents(t *testing.T) {
+	f := openOnDisk(t, "a")
+	fillPacking(t, f, false, 20, 20, func(random *rand.Rand) []byte { return testevents.RandomText(random, 1_000_000) })
+	scavenge := onFullDisk(t, f, 16<<20)
+	deleteStreams(t, f, "s0", "s5")
+	succeed(t, scavenge())
 }
 
 func TestRemovingScatteredPackedEventsSplitsNoPage(t *testing.T) {
@@ -120,6 +137,8 @@ func TestAFullStoreIsSqueezed(t *testing.T) {
 	f := openOnDisk(t, "a")
 	fillWith(t, f, 250, 250, orders(4096))
 	carry(t, f, &StreamChange{Op: StreamMetadata, Stream: "s0", Expected: api.ExpectAny, MaxCount: 20, Time: testTime})
+	succeed(t, f.Close())
+	f = openAgainWith(t, f.cfg)
 	for _, want := range []int{0, 5} {
 		if did, err := f.Scavenge(); err != nil || did.Events != want {
 			t.Errorf("%+v, %v; want %d events", did, err, want)

@@ -56,7 +56,7 @@ func (f *FSM) BytesAgainst(limit int64) (int64, error) {
 func (f *FSM) Squeeze() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.sweep.thorough.Load() < f.sweep.cuts.Load() {
+	if f.sweep.thorough.Load() < max(f.sweep.cuts.Load(), 1) {
 		f.sweep.beThorough()
 	}
 }
@@ -67,13 +67,13 @@ func (f *FSM) used(v *readTx) int64 {
 	return pagesInUse(v.disk.tx) + max(0, int64(f.unsynced())-v.upper.packingSaves()-v.lower.packingSaves())
 }
 
-// packingSaves estimates how many bytes a flush saves. It compresses the first 64 KiB, and a sixteenth of the rest.
+// packingSaves estimates how many bytes a flush saves. It compresses the first 4 MiB, and a sixteenth of the rest.
 func (l *layer) packingSaves() int64 {
 	var p packer
 	var all, sampled, saved int64
 	for _, record := range l.events[l.unpacked:] {
 		if size := int64(len(record)); isLarge(record) {
-			if sampled <= 64<<10+all/16 {
+			if sampled <= 4<<20+all/16 {
 				sampled, saved = sampled+size, saved+size-int64(len(p.bodyOf(record)))
 			}
 			all += size

@@ -99,13 +99,17 @@ func (s *Replica) expire(cut []string, stop <-chan struct{}) (_ []string, more b
 // scavenge performs one step of scavenging.
 func (s *Replica) scavenge() (more bool) {
 	did, err := s.Machine.Scavenge()
-	if errors.Is(err, fsm.ErrDamaged) { // any other error has ended the replica through OnFatal
-		s.Examine()
-	}
-	if err != nil {
-		return false
-	}
 	s.scavenged.Add(uint64(did.Events))
+	switch { // any other error has ended the replica through OnFatal
+	case errors.Is(err, fsm.ErrDamaged):
+		s.Examine()
+	case errors.Is(err, fsm.ErrNoRoom):
+		if !s.noRoom.Swap(true) {
+			s.Log.Warn("deleted events stay on the disk", "error", err)
+		}
+	case err == nil && !did.More:
+		s.noRoom.Store(false)
+	}
 	return did.More
 }
 

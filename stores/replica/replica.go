@@ -110,6 +110,7 @@ type Replica struct {
 
 	scavenged, givenBack atomic.Uint64 // events and bytes, see maintenance.go
 	noHoles              atomic.Bool   // set once the warning is logged that the file system cannot punch holes
+	noRoom               atomic.Bool   // the same for a disk that is too full to scavenge, until a round succeeds
 }
 
 // core is what reads and writes have in common: the group, its state, and whether they are sound.
