@@ -187,8 +187,7 @@ type visibility struct {
 	streams api.NameSet            // if set, only events of these streams
 }
 
-// passOver is the most hidden events that a page skips; large ones count as several. The page then ends early, and
-// reports how far it scanned.
+// passOver is the most hidden events that a page skips. The page then ends early, and reports how far it scanned.
 const passOver = 20_000
 
 func (v *readTx) visibility(now int64, name func(*record) (string, error)) *visibility {
@@ -240,7 +239,10 @@ func (s *visibility) hidesAt(position uint64, value []byte) (bool, error) {
 	}
 	hidden, err := s.hides(&rec)
 	if hidden {
-		s.left -= 1 + len(value)/recordWork
+		s.left--
+	}
+	if hidden && s.streams != nil { // as in a query
+		s.left -= len(value) / recordWork
 	}
 	return hidden, err
 }

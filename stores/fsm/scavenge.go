@@ -229,7 +229,7 @@ func (f *FSM) findCuts(room int, did *Scavenged) (cuts []cut, swept map[string]u
 		if cuts, to, err = v.cuts(name, from, s.first, &room, cuts, did); err != nil {
 			return false, err
 		}
-		if !mayGrow && growsMuch(cuts[others:], s.first-from) { // the other streams may make room
+		if !mayGrow && grow(cuts[others:]) { // the other streams may make room
 			cuts, *did, last, f.sweep.skipped = cuts[:others], didOthers, name, true
 			return true, nil
 		}

@@ -50,19 +50,18 @@ func (f *FSM) checkRoom(cuts []cut, pages int) error {
 	return nil
 }
 
-// mayGrow reports whether the disk has room for stubs that are longer than their events.
+// mayGrow reports whether the disk has room for stubs that are longer than their events. The log needs the rest.
 func (s *sweep) mayGrow() bool {
 	free, total := s.space()
-	return free >= min(tightDisk, total/8)
+	return free >= min(16<<20, total/12)
 }
 
-// growsMuch reports whether so many stubs would grow the file by more than a few pages. The cuts are the first of them.
-func growsMuch(cuts []cut, stubs uint64) bool {
+func grow(cuts []cut) bool {
 	growth := 0
 	for _, c := range cuts {
 		growth += c.growth
 	}
-	return growth > 0 && uint64(growth)*stubs/uint64(len(cuts)) > 64<<10
+	return growth > 0
 }
 
 // growthOf estimates by how much a stub grows the file. It is longer than a reference, and a hole among the bodies may

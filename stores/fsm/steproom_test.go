@@ -84,26 +84,24 @@ func TestScavengingBesideUnpackedEvents(t *testing.T) {
 func TestStubsThatOutgrowTheirEventsLeaveRoom(t *testing.T) {
 	f, cmds := openOnDisk(t, "a"), make([]Append, 20_000)
 	for i := range cmds {
-		cmds[i] = cmd([]string{"few", "many"}[min(i/10, 1)], api.ExpectAny, fmt.Sprintf("%0250d", i))
+		cmds[i] = cmd(fmt.Sprint("a", i/100), api.ExpectAny, fmt.Sprintf("%0250d", i))
 		cmds[i].Events[0].Data = fmt.Appendf(nil, "%q", strings.Repeat("0", 800))
 	}
 	f.Apply(entry(1, cmds...))
 	fillWith(t, f, 100, 100, func(random *rand.Rand) []byte { return testevents.RandomText(random, 100_000) })
 	scavenge := onFullDisk(t, f, 3<<20)
-	deleteStreams(t, f, "many")
-	err := scavenge()
-	if free, total := f.sweep.space(); !errors.Is(err, ErrNoRoom) || free < total/10 {
-		t.Fatalf("%d bytes of %d are left: %v", free, total, err)
+	for i := range 200 {
+		deleteStreams(t, f, fmt.Sprint("a", i))
 	}
-	carry(t, f, eraseOf("few"))
-	if did, err := f.Scavenge(); did.Events != 10 {
-		t.Errorf("a small erasure: %+v, %v", did, err)
+	err := scavenge()
+	if free, total := f.sweep.space(); !errors.Is(err, ErrNoRoom) || free < total/16 {
+		t.Fatalf("%d bytes of %d are left: %v", free, total, err)
 	}
 	for i := range 10 {
 		deleteStreams(t, f, fmt.Sprint("s", i))
 	}
-	for range 2 { // the rest of this round, and one that frees the large events
-		scavenge()
+	if err := scavenge(); !errors.Is(err, ErrNoRoom) { // it skips the small events, and frees the large ones
+		t.Fatal(err)
 	}
 	succeed(t, errors.Join(scavenge(), f.Verify(t.Context())))
 }
