@@ -302,7 +302,7 @@ func TestEraseAndDeleteBeforeAFlush(t *testing.T) {
 		n5.Stop()
 		x.must(x.cl.Store("shop").EraseStream(x.ctx, "ANNA_name_", api.EraseRequest{}))
 		n4.Kill()
-		x.must(x.cl.StoreRecord(x.ctx, "shop")) // the config store has a leader
+		x.must(x.cl.StoreRecord(x.ctx, "shop"))          // the config store has a leader
 		x.run(1, "store delete shop", "outcome_unknown") // only n3 carries it out
 		n3.Stop()
 		for _, n := range []*testcluster.Node{n4, n5} {
