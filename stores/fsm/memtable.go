@@ -27,7 +27,8 @@ type layer struct {
 	events [][]byte // event records, starting at position base.position+1
 	names  []string // stream names, starting at stream number base.streams+1
 
-	unpacked int // so many of the first events stay unpacked
+	unpacked int      // so many of the first events stay unpacked
+	savings  *savings // shared by the copies
 }
 
 func (l *layer) record(position uint64) []byte {
@@ -45,9 +46,9 @@ func (l *layer) name(number uint64) (string, bool) {
 }
 
 func newMemtable(base state) *memtable {
+	empty := layer{base: base, savings: new(savings)}
 	return &memtable{
-		layer: layer{base: base}, shown: layer{base: base}, ids: make(map[uint64]uint64), heads: make(map[string]*head),
-		tags: newTagIndex(),
+		layer: empty, shown: empty, ids: make(map[uint64]uint64), heads: make(map[string]*head), tags: newTagIndex(),
 	}
 }
 

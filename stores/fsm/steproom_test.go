@@ -169,6 +169,31 @@ func TestUsageDoesNotWaitForAFlush(t *testing.T) {
 	}
 }
 
+func TestUsageCompressesAnEventOnce(t *testing.T) {
+	m, random := newMemtable(state{}), rand.New(rand.NewPCG(1, 2))
+	for i := range uint64(1500) { // beyond what is sampled whole
+		order := testevents.Order(random, 4096)
+		earlier := m.layer
+		m.addEvent(append(m.room(len(order)), order...), i, i+1, i != 100)
+		if i%50 != 0 {
+			continue
+		}
+		fresh := m.layer
+		fresh.savings = new(savings)
+		want := fresh.packingSaves()
+		if got := m.packingSaves(); got != want || (got == 0) != (i == 100) {
+			t.Fatalf("%d events: the running estimate is %d, and a new one %d", i+1, got, want)
+		}
+		if got := earlier.packingSaves(); got != want {
+			t.Fatalf("%d events: a slow reader has changed the estimate from %d to %d", i+1, want, got)
+		}
+	}
+	// Compressing allocates a buffer.
+	if n := testing.AllocsPerRun(10, func() { m.packingSaves() }); n > 0 {
+		t.Errorf("a report without new events allocates %v times", n)
+	}
+}
+
 func TestAPageOfSomeStreamsSkipsFewLargeEvents(t *testing.T) {
 	f := openOnDisk(t, "a")
 	large := fmt.Appendf(nil, "%q", strings.Repeat("a", 1_000_000))

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"slices"
+	"sync"
 
 	bolt "go.etcd.io/bbolt"
 
@@ -67,19 +68,37 @@ func (f *FSM) used(v *readTx) int64 {
 	return pagesInUse(v.disk.tx) + max(0, int64(f.unsynced())-v.upper.packingSaves()-v.lower.packingSaves())
 }
 
-// packingSaves estimates how many bytes a flush saves. It compresses the first 4 MiB, and a sixteenth of the rest.
+// savings is a running estimate of what the flush of a memtable saves by packing. Reports can be frequent, so each one
+// looks only at the events that are new. Appends do not pay for it.
+type savings struct {
+	mu                  sync.Mutex
+	from, to            int // indexes of the events that are counted
+	all, sampled, saved int64
+}
+
+// packingSaves estimates how many bytes a flush saves. It compresses the first 4 MiB, and a sixteenth of the rest. The
+// layer must be a published one, because what is counted cannot be undone.
 func (l *layer) packingSaves() int64 {
+	s := l.savings
+	if s == nil {
+		return 0
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.from < l.unpacked {
+		s.from, s.to, s.all, s.sampled, s.saved = l.unpacked, l.unpacked, 0, 0, 0
+	}
 	var p packer
-	var all, sampled, saved int64
-	for _, record := range l.events[l.unpacked:] {
-		if size := int64(len(record)); isLarge(record) {
-			if sampled <= 4<<20+all/16 {
-				sampled, saved = sampled+size, saved+size-int64(len(p.bodyOf(record)))
+	for ; s.to < len(l.events); s.to++ {
+		if record := l.events[s.to]; isLarge(record) {
+			size := int64(len(record))
+			if s.sampled <= 4<<20+s.all/16 {
+				s.sampled, s.saved = s.sampled+size, s.saved+size-int64(len(p.bodyOf(record)))
 			}
-			all += size
+			s.all += size
 		}
 	}
-	return saved * all / max(sampled, 1)
+	return s.saved * s.all / max(s.sampled, 1)
 }
 
 func pagesInUse(tx *bolt.Tx) int64 {
