@@ -141,6 +141,7 @@ func (s *Server) tick() {
 		case <-s.closed:
 			return
 		}
+		s.login.resumption.note()
 		s.Links() // detects a peer of an old release, even while the node does not serve
 		s.ticks.Notify()
 		s.checkBacklog(true)

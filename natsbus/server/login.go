@@ -42,7 +42,8 @@ type login struct {
 	ours   sync.Map   // ids of the node's own connections since its start
 	visits sync.Map   // by one-time password, the *Pass of a connection that Visit is opening
 
-	stopping atomic.Bool // the node is stopping, and accepts no more clients
+	stopping   atomic.Bool // the node is stopping, and accepts no more clients
+	resumption resumption
 
 	refusals refusals
 	renew    func(*natsd.ConnInfo) // makes a client reconnect
@@ -103,6 +104,8 @@ func (l *login) Check(c natsd.ClientAuthentication) bool {
 			c.RegisterUser(user)
 			return true
 		}
+	} else {
+		time.Sleep(l.resumption.note())
 	}
 	if key := l.keyOf(c, o, l.users.Load()); key != "" && slices.Contains(l.admins, key) ||
 		l.passOf(c).isAdmin(l.admins) {
