@@ -280,13 +280,7 @@ func (cs *Clients) WritableSoon() time.Duration {
 	for i, nc := range cs.conns {
 		wg.Go(func() { // ends with a write that succeeds, or a little after HealTime
 			for time.Since(began) < HealTime {
-				op := &Operation{
-					Client: -1, Stream: "heal", ID: nuid.Next(), Outcome: Unknown, Return: Never, Call: cs.now(),
-				}
-				cs.mu.Lock()
-				cs.history = append(cs.history, op)
-				cs.unknown++
-				cs.mu.Unlock()
+				op := cs.newHealing()
 				if cs.try(nc, op, client.Any, map[string]int64{}) == Done {
 					last[i] = nil
 					return
@@ -301,11 +295,45 @@ func (cs *Clients) WritableSoon() time.Duration {
 	took := time.Since(began)
 	for i, err := range last {
 		if err != nil {
-			t.Errorf("%v after the fault ended no write through %s has succeeded; the last one: %v",
-				HealTime, cs.cluster.Nodes[i].Name, err)
+			t.Errorf("%v after the fault ended no write through %s has succeeded; the last one: %v\n%s",
+				HealTime, cs.cluster.Nodes[i].Name, err, cs.diagnose(i))
 		}
 	}
 	return took
+}
+
+// diagnose tells a node that takes no writes from a connection whose replies are lost. It includes the logs of the
+// moment, since the test goes on.
+func (cs *Clients) diagnose(node int) string {
+	write := func(nc *nats.Conn) string {
+		op := cs.newHealing()
+		if cs.try(nc, op, client.Any, map[string]int64{}) == Done {
+			return "acknowledged"
+		}
+		return op.Refusal
+	}
+	var b strings.Builder
+	if nc, err := nats.Connect(cs.cluster.Nodes[node].URL()); err != nil {
+		fmt.Fprintf(&b, "a new connection: %v\n", err)
+	} else {
+		defer nc.Close()
+		fmt.Fprintf(&b, "a write over a new connection: %s\n", write(nc))
+	}
+	fmt.Fprintf(&b, "another over the old one: %s\n", write(cs.conns[node]))
+	for _, n := range cs.cluster.Nodes {
+		fmt.Fprintf(&b, "--- log of %s\n%s", n.Name, tail(n.Log(), 10*logLines))
+	}
+	return b.String()
+}
+
+// newHealing adds an append to the history that is not one of the clients'.
+func (cs *Clients) newHealing() *Operation {
+	op := &Operation{Client: -1, Stream: "heal", ID: nuid.Next(), Outcome: Unknown, Return: Never, Call: cs.now()}
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	cs.history = append(cs.history, op)
+	cs.unknown++
+	return op
 }
 
 // Check fails the test with everything that Wrong returns.
