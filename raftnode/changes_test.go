@@ -140,13 +140,18 @@ func TestGrowAndShrink(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()
 	first := slices.Clone(c.members)
-	c.leader(t)
+	leader := c.leader(t)
 	four, five := c.blank(t, "n4"), c.blank(t, "n5")
 	w := c.load(t)
 	w.goesOn(t)
+	// The logs are cut so that new members are sent the state. The leader's comes last: a follower that lags would be
+	// sent the state too, and refuse the older snapshot that it has begun.
 	for _, m := range first {
-		compact(t, m, 4) // so that new members are sent the state
+		if m != leader {
+			compact(t, m, 4)
+		}
 	}
+	compact(t, leader, 4)
 	c.want(t, c.members...)
 	if four.machine.restored() == 0 || five.machine.restored() == 0 {
 		t.Error("a new member was not sent the state")
