@@ -303,7 +303,7 @@ func (cs *Clients) WritableSoon() time.Duration {
 }
 
 // diagnose tells a node that takes no writes from a connection whose replies are lost. It includes the logs of the
-// moment, since the test goes on.
+// moment, since the test continues.
 func (cs *Clients) diagnose(node int) string {
 	write := func(nc *nats.Conn) string {
 		op := cs.newHealing()
