@@ -16,6 +16,7 @@ type Shares struct {
 	mu     sync.Mutex // guards what follows
 	total  int
 	free   int
+	loose  int // see NewLooseShares
 	used   map[string]int
 	queues map[string]*queue
 	order  list.List // of *queue; the first is served next
@@ -36,6 +37,14 @@ type waiter struct {
 // NewShares divides n units.
 func NewShares(n int) *Shares {
 	return &Shares{total: n, free: n, used: make(map[string]int), queues: make(map[string]*queue)}
+}
+
+// NewLooseShares is like NewShares, but a store may exceed its share, up to most units, while an eighth of all stays
+// free.
+func NewLooseShares(n, most int) *Shares {
+	s := NewShares(n)
+	s.loose = most
+	return s
 }
 
 // Resize changes the number of units. It takes none away while less than half of them would be free, so the stores
@@ -103,7 +112,7 @@ func (s *Shares) Release(store string, n int) {
 
 func (s *Shares) takeLocked(store string, n int) bool {
 	used := s.used[store]
-	if used+n > s.free {
+	if used+n > s.free && (used+n > s.loose || s.free-n <= s.total/8) {
 		return false
 	}
 	s.free -= n

@@ -125,3 +125,21 @@ func TestASmallerTotalLeavesRoomForOthers(t *testing.T) {
 	acquires("noisy", 10, false)
 	acquires("noisy", 4, true)
 }
+
+func TestLooseShares(t *testing.T) {
+	for total, want := range map[int][]int{
+		24_000: {12_000, 8_999, 1_501},
+		12_500: {10_937, 782, 391},
+		5:      {4, 1, 0},
+	} {
+		s, got := NewLooseShares(total, 12_000), make([]int, 3)
+		for i := range got {
+			for ok := true; ok; {
+				got[i], ok = s.Acquire(fmt.Sprint(i), 1)
+			}
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("three stores in turn get %v of %d, want %v", got, total, want)
+		}
+	}
+}

@@ -36,8 +36,9 @@ func newBudgets(memory uint64) budgets {
 	const least = 4 * api.MaxPayload // so that the largest message fits into a share
 	bodies := int(min(maxBodyBytes, max(memory/8, least)))
 	return budgets{
-		requests: budget.NewShares(0), streams: budget.NewShares(0),
-		bodies: budget.NewShares(bodies), mostBodies: bodies,
+		requests: budget.NewShares(0),
+		streams:  budget.NewLooseShares(0, maxStreams/2), // a small node may have all its streams in one store
+		bodies:   budget.NewShares(bodies), mostBodies: bodies,
 		mostUnread: int(min(max(memory/8, least), math.MaxInt)),
 		replies:    budget.NewShares(int(min(maxReplyBytes, max(memory/6, least)))),
 		decoders:   budget.NewShares(2 * runtime.GOMAXPROCS(0)),

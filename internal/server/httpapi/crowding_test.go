@@ -28,7 +28,7 @@ func TestStreamsLeaveDescriptorsToTheStores(t *testing.T) {
 		(<-m.asked).Respond([]byte(`{"end":true}`))
 		m.gets(conn, status)
 	}
-	for range 10 {
+	for range 17 {
 		follow(200)
 	}
 	follow(429)

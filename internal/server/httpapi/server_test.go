@@ -34,7 +34,7 @@ func TestAStoreHasAShareOfTheStreams(t *testing.T) {
 		return conn
 	}
 	var last net.Conn
-	for range 10 {
+	for range 17 {
 		last = follow("s")
 	}
 	m.gets(ask("s", ""), 429)
@@ -48,7 +48,7 @@ func TestAStoreHasAShareOfTheStreams(t *testing.T) {
 		t.Error("the streams do not count against the share of their user and store")
 	}
 	last.Close()
-	m.awaitOpen(2, 9)
+	m.awaitOpen(2, 16)
 	follow("s")
 	follow("other")
 }
