@@ -36,6 +36,18 @@ func TestFigures(t *testing.T) {
 	}
 }
 
+// A spare segment comes and goes. Counted as state, it would add 8 MiB to some measurements.
+func TestFilesOfTheLog(t *testing.T) {
+	for path, want := range map[string]bool{
+		"n1/raft-000000000000007f.wal": true, "n1/raft-000000000000007e.wal.spare": true, "n1/raft.db": true,
+		"n1/stores/67-1/store.db": false,
+	} {
+		if got := new(quorate).isLog(path); got != want {
+			t.Errorf("isLog(%q) = %v", path, got)
+		}
+	}
+}
+
 func TestGoals(t *testing.T) {
 	values := map[string][]float64{nameQuorate: {2, 3, 10}, nameDefault: {2, 2, 2}}
 	for _, c := range []struct {

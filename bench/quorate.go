@@ -413,8 +413,9 @@ func (q *quorate) gauge(ctx context.Context, name string) ([]int, error) {
 	return values, nil
 }
 
-// isLog reports whether the path is a log segment, or the file with entries that outlived their segment.
+// isLog reports whether the path is a log segment, in use or spare, or the file with entries that outlived their
+// segment.
 func (q *quorate) isLog(path string) bool {
 	base := filepath.Base(path)
-	return strings.HasPrefix(base, "raft-") && strings.HasSuffix(base, ".wal") || base == "raft.db"
+	return strings.HasPrefix(base, "raft-") || base == "raft.db"
 }
