@@ -36,7 +36,7 @@ E2E_VIRTUAL  = $(call e2e-packages,$(shell grep -l 'e2e\.Virtual.t, ' $(E2E)/*/*
 
 # Tools are built from the Go module proxy, pinned, into .tools.
 STATICCHECK_VERSION := v0.8.2
-GOVULNCHECK_VERSION := v1.9.0
+GOVULNCHECK_VERSION := v1.11.0
 APIDIFF_VERSION     := v0.0.0-20261211212107-2c960c75c82f
 NATSCLI_VERSION     := v0.5.1
 STATICCHECK := $(TOOLS)/staticcheck-$(STATICCHECK_VERSION)

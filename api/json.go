@@ -2,9 +2,14 @@ package api
 
 import (
 	"bytes"
+	"encoding/base64"
 	"encoding/json"
+	"encoding/json/jsontext"
+	jsonv2 "encoding/json/v2"
 	"errors"
 	"io"
+	"reflect"
+	"strconv"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -54,14 +59,25 @@ func marshal(v any) ([]byte, error) {
 	return marshalAny(v)
 }
 
+// verbatim leaves the strings in raw JSON, such as an event's data, as they are.
+var verbatim = jsonv2.JoinOptions(json.DefaultOptionsV1(), jsontext.EscapeForHTML(false), jsontext.EscapeForJS(false))
+
+// escapeSeparators escapes U+2028 and U+2029 in Go strings. Replicas of all releases must encode a subscription's
+// config alike, and nodes a request whose fingerprint they take.
+var escapeSeparators = jsonv2.WithMarshalers(jsonv2.MarshalToFunc(func(enc *jsontext.Encoder, s string) error {
+	quoted, _ := jsonv2.Marshal(s, verbatim, jsontext.EscapeForJS(true)) // encoding a string cannot fail
+	return enc.WriteValue(quoted)
+}))
+
 func marshalAny(v any) ([]byte, error) {
-	var buf bytes.Buffer
-	enc := json.NewEncoder(&buf)
-	enc.SetEscapeHTML(false)
-	if err := enc.Encode(v); err != nil {
+	raw, err := jsonv2.Marshal(v, verbatim)
+	if bytes.Contains(raw, []byte("\u2028")) || bytes.Contains(raw, []byte("\u2029")) { // rare, and slow
+		raw, err = jsonv2.Marshal(v, verbatim, escapeSeparators)
+	}
+	if err != nil {
 		return nil, err
 	}
-	return rewriteTimes(v, bytes.TrimSuffix(buf.Bytes(), []byte("\n"))), nil
+	return rewriteTimes(v, raw), nil
 }
 
 // unmarshal implements Unmarshal. v may keep references into payload.
@@ -99,7 +115,8 @@ func decodeObject(object []byte, v any) *Error {
 	err := dec.Decode(v)
 	if errors.As(err, new(*time.ParseError)) {
 		if plain, ok := plainTimes(object, v); ok {
-			dec = json.NewDecoder(bytes.NewReader(plain))
+			object = plain // the offset of an error refers to it
+			dec = json.NewDecoder(bytes.NewReader(object))
 			dec.DisallowUnknownFields()
 			err = dec.Decode(v)
 		}
@@ -117,21 +134,21 @@ func decodeObject(object []byte, v any) *Error {
 func explain(payload []byte, err error) string {
 	var typ *json.UnmarshalTypeError
 	var syn *json.SyntaxError
+	var clock *time.ParseError
 	switch {
-	case errors.As(err, &typ):
+	case errors.As(err, &clock):
+		return strings.Trim(strconv.Quote(clock.Value), `"`) + " is not a time; " + needTime
+	case errors.As(err, &typ) && typ.Type == reflect.TypeFor[time.Time]():
+		return "a time must be a string; " + needTime
+	case typ != nil && errors.As(err, new(base64.CorruptInputError)):
+		return "field " + quote(fieldAt(payload, int(typ.Offset))) + " is not standard base64 with padding"
+	case typ != nil:
 		return "field " + quote(fieldAt(payload, int(typ.Offset))) + " cannot be a JSON " + typ.Value +
 			"; it needs " + need(typ.Type.String())
 	case errors.As(err, &syn), errors.Is(err, io.ErrUnexpectedEOF):
 		return "the payload is not valid JSON: " + flawOf(payload)
 	}
-	var clock *time.ParseError
-	if errors.As(err, &clock) {
-		return strings.Trim(clock.Value, `"`) + " is not a time; " + needTime
-	}
 	text := strings.TrimPrefix(err.Error(), "json: ")
-	if strings.HasPrefix(text, "Time.UnmarshalJSON") {
-		return "a time must be a string; " + needTime
-	}
 	if text == `unknown field "type"` {
 		return text + `; an append has its events in a list, as in {"events":[{"type":"Paid"}]}, and subjects.md lists the fields of each request`
 	}

@@ -42,7 +42,12 @@ func TestUnmarshal(t *testing.T) {
 			`data_base64" cannot be a JSON number; it needs base64 text`},
 		{"array for an object", `{"options":[]}`, &ConfigPutRequest{},
 			`field "options" cannot be a JSON array; it needs an object`},
-		{"not base64", `{"events":[{"data_base64":"%"}]}`, &AppendRequest{}, "base64"},
+		{"not base64", `{"events":[{"data_base64":"%"}]}`, &AppendRequest{},
+			`field "events[0].data_base64" is not standard base64 with padding`},
+		{"a time as .NET escapes it", `{"from_time":"2026-01-02T03:04:05\u002B01:00"}`, &ReadStreamRequest{}, ""},
+		{"a line break for a time", `{"from_time":"a\nb"}`, &ReadStreamRequest{}, `a\nb is not a time`},
+		{"a mistake after a time that is rewritten", `{"from_time":  "2026-01-02 03:04:05Z",  "limit":"1"}`,
+			&ReadStreamRequest{}, `field "limit" cannot be a JSON string`},
 		{"cut off", `{"limit":`, &ReadStreamRequest{}, "not valid JSON"},
 		{"cut off in a text", `{"consistency":"lo`, &ReadStreamRequest{}, "not valid JSON"},
 		{"syntax", `{limit:1}`, &ReadStreamRequest{}, "not valid JSON"},
@@ -66,6 +71,14 @@ func TestUnmarshal(t *testing.T) {
 				t.Fatalf("%q speaks of Go, not of the request", err.Description)
 			}
 		})
+	}
+}
+
+// Raw JSON keeps its bytes, and a Go string has the same bytes in every release.
+func TestMarshalOfLineSeparators(t *testing.T) {
+	got, err := Marshal(NewEvent{Type: "<\u2028>", Data: json.RawMessage("{\"<\u2028>\": \"\u2029\\u2029\"}")})
+	if want := `{"type":"<\u2028>","data":` + "{\"<\u2028>\":\"\u2029\\u2029\"}}"; string(got) != want || err != nil {
+		t.Errorf("got %+q, %v, want %+q", got, err, want)
 	}
 }
 

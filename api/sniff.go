@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"encoding/binary"
 	"encoding/json"
+	"encoding/json/jsontext"
+	jsonv2 "encoding/json/v2"
 	"errors"
 	"fmt"
 	"io"
@@ -105,25 +107,18 @@ func plainText(raw []byte) (text []byte, ok bool) {
 	return []byte(string(runes)), slices.Equal(utf16.Encode(runes), units) // false if there is an unpaired surrogate
 }
 
-// pastFlaw is the distance from the offending byte to the offset that a json.SyntaxError reports: 1, or 0
-// where encoding/json is built on json/v2.
-var pastFlaw = func() int64 {
-	broken, _ := errors.AsType[*json.SyntaxError](json.Unmarshal([]byte("x"), new(json.RawMessage)))
-	return broken.Offset
-}()
-
 // flawOf describes why text is not one JSON value. It returns "" if text is valid.
 func flawOf(text []byte) string {
-	var broken *json.SyntaxError
-	if err := json.Unmarshal(text, new(json.RawMessage)); errors.As(err, &broken) {
+	err := jsonv2.Unmarshal(text, new(jsontext.Value), jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
+	if broken, ok := errors.AsType[*jsontext.SyntacticError](err); ok {
 		if len(bytes.TrimSpace(text)) == 0 {
 			return "it is empty"
 		}
-		if strings.HasPrefix(broken.Error(), "unexpected end") {
+		if errors.Is(err, io.ErrUnexpectedEOF) {
 			return "it ends too early: a closing bracket or quotation mark is missing, or the rest was cut off"
 		}
-		at := min(max(int(broken.Offset-pastFlaw), 0), len(text)-1)
-		return placeOf(text, at) + ": " + remedy(text, at, broken.Error())
+		at := min(int(broken.ByteOffset), len(text)-1)
+		return placeOf(text, at) + ": " + remedy(text, at, broken.Err.Error())
 	}
 	for i := 0; i < len(text); {
 		r, n := utf8.DecodeRune(text[i:])
@@ -153,11 +148,11 @@ func placeOf(text []byte, at int) string {
 // foreignWords are values as other languages write them.
 var foreignWords = []string{"True", "False", "None", "NaN", "Infinity", "-Infinity", "undefined", "nil", "NULL"}
 
-// remedy suggests how to fix the problem that encoding/json reported at an offset.
+// remedy suggests how to fix the problem that jsontext reported at an offset.
 func remedy(text []byte, at int, problem string) string {
 	rest, before := text[at:], bytes.TrimRight(text[:at], " \t\r\n")
 	c := rest[0]
-	inString := strings.HasSuffix(problem, "in string literal")
+	inString := strings.Contains(problem, "in string (")
 	switch {
 	case strings.HasSuffix(problem, "exceeded max depth"):
 		return fmt.Sprintf("it is nested too deeply; data and metadata may have %d levels", MaxDepth)
@@ -181,7 +176,7 @@ func remedy(text []byte, at int, problem string) string {
 		return "JSON has no comments"
 	case c == '\\' || bytes.HasSuffix(before, []byte(`\\"`)):
 		return "there is one backslash too many; shells and psql's COPY double them"
-	case strings.Contains(problem, "after object key:value pair"), strings.Contains(problem, "after array element"):
+	case strings.Contains(problem, "after object value"), strings.Contains(problem, "after array element"):
 		return "a comma or a closing bracket is missing before it"
 	}
 	for _, word := range foreignWords {

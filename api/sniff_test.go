@@ -124,7 +124,6 @@ func TestFieldNames(t *testing.T) {
 	}
 }
 
-// The two implementations of encoding/json count offsets differently. GOEXPERIMENT=jsonv2 selects the other.
 func TestAFlawIsFoundAtEitherEnd(t *testing.T) {
 	for text, place := range map[string]string{"x": "character 1,", "'a'": "character 1,", "[1]x": "character 4,"} {
 		if _, flaw := ReadJSON([]byte(text)); !strings.Contains(flaw, place) {

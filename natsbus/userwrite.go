@@ -9,8 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/nats-io/nkeys"
-
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/configsvc"
 	"github.com/quorate/quorate/internal/base/signing"
@@ -100,8 +98,8 @@ func (w *userWrite) decode(r *request) (err *api.Error) {
 		}
 	}
 	for _, key := range w.put.Keys {
-		if !nkeys.IsValidPublicUserKey(key) && !nkeys.IsValidPublicAccountKey(key) {
-			return api.ErrBadRequest.With("%.80q is not the public key of a NATS user or account; "+
+		if !signing.IsUserKey(key) && !signing.IsAccountKey(key) {
+			return api.ErrBadRequest.With("%.80q is not the public Ed25519 key of a NATS user or account; "+
 				"such a key begins with U or A, and the secret one never leaves its owner", key)
 		}
 	}

@@ -1,8 +1,8 @@
 module github.com/quorate/quorate/bench/etcd
 
-go 1.26.0
+go 1.27.0
 
-toolchain go1.26.8
+toolchain go1.27.5
 
 require go.etcd.io/etcd/server/v3 v3.7.5
 

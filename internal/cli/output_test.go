@@ -72,3 +72,12 @@ func TestTokenForPrograms(t *testing.T) {
 		t.Errorf("%v, %s", err, &out)
 	}
 }
+
+func TestPrintedDataKeepsItsBytes(t *testing.T) {
+	const data = "\"<\u2028\\u00e4&\""
+	var out bytes.Buffer
+	err := printJSON(&env{stdout: &out}, api.NewEvent{Type: "T", Data: []byte(data)})
+	if want := `{"type":"T","data":` + data + "}\n"; out.String() != want || err != nil {
+		t.Errorf("got %+q, %v", out.String(), err)
+	}
+}

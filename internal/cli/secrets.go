@@ -15,6 +15,7 @@ import (
 	"github.com/nats-io/nkeys"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/base/signing"
 )
 
 // tokenPrefix starts every token, so that secret scanners can recognize tokens in files.
@@ -146,11 +147,12 @@ func freeName(user, separator, ending string) string {
 // checkAdminKey rejects anything other than a user's public key, in particular a private key.
 func checkAdminKey(key string) error {
 	switch {
-	case nkeys.IsValidPublicUserKey(key):
+	case signing.IsUserKey(key):
 		return nil
 	case strings.HasPrefix(key, "S"):
 		return usagef("--admin takes a public key, which begins with U; what it was given looks like a secret one: " +
 			"it must not be on a command line, so create a new pair with quorate auth init")
 	}
-	return usagef("--admin %q is not the public key of a NATS user; quorate auth init creates one and prints it", key)
+	return usagef("--admin %.80q is not the public Ed25519 key of a NATS user; "+
+		"quorate auth init creates one and prints it", key)
 }

@@ -104,7 +104,8 @@ func TestTheServerSaysThatARouteIsLost(t *testing.T) {
 	<-tick
 }
 
-// HiddenFromHub relies on internals of nats-server, so a new version of the server may break this test.
+// HiddenFromHub relies on internals of nats-server, so a new version of the server may break this test. 2.15.4 does;
+// see DESIGN.md.
 func TestASubscriptionHiddenFromTheHub(t *testing.T) {
 	opts := &natsd.Options{
 		Host: "127.0.0.1", Port: -1, NoSigs: true, NoLog: true,

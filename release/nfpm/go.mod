@@ -1,9 +1,9 @@
 // Pins nfpm, which makes the .deb and .rpm files. It is built only for a release.
 module github.com/quorate/quorate/release/nfpm
 
-go 1.26.4
+go 1.27.0
 
-toolchain go1.26.8
+toolchain go1.27.5
 
 tool github.com/goreleaser/nfpm/v2/cmd/nfpm
 

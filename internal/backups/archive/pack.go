@@ -6,6 +6,8 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/json"
+	"encoding/json/jsontext"
+	jsonv2 "encoding/json/v2"
 	"errors"
 	"fmt"
 	"hash/crc32"
@@ -82,11 +84,9 @@ var (
 )
 
 func packJSON[T Index | ConfigChange](v *T) ([]byte, error) {
-	var raw bytes.Buffer
-	e := json.NewEncoder(&raw)
-	e.SetEscapeHTML(false) // a schema keeps its bytes
-	err := e.Encode(v)
-	return encoder().EncodeAll(raw.Bytes(), nil), err
+	// Nothing is escaped, so that a schema keeps its bytes.
+	raw, err := jsonv2.Marshal(v, json.DefaultOptionsV1(), jsontext.EscapeForHTML(false), jsontext.EscapeForJS(false))
+	return encoder().EncodeAll(raw, nil), err
 }
 
 // Write writes the object, with the Data of its sections. config may be nil.
