@@ -74,8 +74,8 @@ func TestEncodeAppends(t *testing.T) {
 	parts := []json.RawMessage{json.RawMessage(`{"a":1}`), json.RawMessage(`{}`)}
 	for _, v := range []any{
 		&AppendsRequest{Appends: parts}, &AppendsRequest{Appends: []json.RawMessage{}},
-		&AppendsResponse{Reply: Reply{Type: TypeAppends}, Results: parts},
-		&AppendsResponse{Reply: Reply{Type: TypeAppends, Error: ErrTimeout}, Results: parts},
+		&AppendsResponse{Type: TypeAppends, Results: parts},
+		&AppendsResponse{Type: TypeAppends, Error: ErrTimeout, Results: parts},
 	} {
 		want, err := marshalAny(v)
 		if err != nil {

@@ -43,7 +43,7 @@ func FitTracestate(value string) string {
 	const long = 128
 	var entries []string
 	size := -1 // no comma follows the last entry
-	for _, entry := range strings.Split(value, ",") {
+	for entry := range strings.SplitSeq(value, ",") {
 		entry = strings.Trim(entry, " \t")
 		if entry != "" && checkText(HeaderTracestate, entry) == nil {
 			entries = append(entries, entry)

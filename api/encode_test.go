@@ -13,7 +13,7 @@ func FuzzEncodeAppendResponse(f *testing.F) {
 	f.Add("", "ö\"\\\n\u2028<&>\x7f\xff", uint64(1<<63), uint64(0), false)
 	f.Fuzz(func(t *testing.T, store, stream string, a, b uint64, dup bool) {
 		r := &AppendResponse{
-			Reply: Reply{Type: TypeAppend}, Store: store, Stream: stream, FirstVersion: a, Version: b,
+			Type: TypeAppend, Store: store, Stream: stream, FirstVersion: a, Version: b,
 			FirstPosition: a ^ b, Position: a + b, Duplicate: dup,
 		}
 		want, err := marshalAny(r)
@@ -35,7 +35,7 @@ func FuzzEncodeAppendResponse(f *testing.F) {
 
 // Encoding errors are the ones that encoding/json returns.
 func TestEncodeLeavesErrors(t *testing.T) {
-	r := &AppendResponse{Reply: Reply{Type: TypeAppend, Error: ErrTimeout.With("x")}}
+	r := &AppendResponse{Type: TypeAppend, Error: ErrTimeout.With("x")}
 	want, wantErr := marshalAny(r)
 	got, err := Marshal(r)
 	if !bytes.Equal(got, want) || err != nil || wantErr != nil {

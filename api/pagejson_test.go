@@ -11,7 +11,7 @@ func somePage() *ReadResponse {
 	scanned, version := uint64(9), int64(3)
 	at := time.Date(2026, 3, 4, 5, 6, 7, 8000, time.UTC)
 	return &ReadResponse{
-		Reply: Reply{Type: TypeRead}, Store: "orders", Stream: "s", Next: 7, End: true, Scanned: &scanned,
+		Type: TypeRead, Store: "orders", Stream: "s", Next: 7, End: true, Scanned: &scanned,
 		LastVersion: &version, LastPosition: 12, Applied: 13,
 		Snapshot: &Snapshot{
 			Version: 2, Type: "T", Time: at, Data: json.RawMessage(`{"events":[],"x":"\"events\":[]"}`),
@@ -84,17 +84,17 @@ func TestPages(t *testing.T) {
 		{},
 		{{Event: somePage().Events[0], Attempt: 1, Due: somePage().Events[0].Time}},
 		{{Event: somePage().Events[0], Attempt: 1}},
-		{{Event: Event{Type: ErasedType}, Attempt: 2, Erasure: 3}},
+		{{Type: ErasedType, Attempt: 2, Erasure: 3}},
 		{{Event: somePage().Events[0], Attempt: 1, Recoveries: 2}},
 		{{Event: somePage().Events[0], Attempt: 1}, {Event: somePage().Events[1], Attempt: 12},
 			{Event: somePage().Events[2], Attempt: 0}},
 	} {
 		fetch := &SubscriptionFetchResponse{
-			Reply: Reply{Type: TypeRead}, Store: "orders", Subscription: `"events":[]`, Events: events, Lag: 4,
+			Type: TypeRead, Store: "orders", Subscription: `"events":[]`, Events: events, Lag: 4,
 		}
 		likeEncodingJSON(t, fetch)
 		across := &FetchResponse{
-			Reply: Reply{Type: TypeFetch}, Stores: 2, Events: []FetchedEvent{},
+			Type: TypeFetch, Stores: 2, Events: []FetchedEvent{},
 			StuckStores: []StoreFailure{{Store: "a", Error: ErrNoLeader.With(`"events":[]`)}},
 		}
 		for i, e := range events {
@@ -111,7 +111,7 @@ func TestPages(t *testing.T) {
 		t.Errorf("got %s (%v)", raw, err)
 	}
 	// A field that is added to Event has to be added to appendEvent and event.
-	if n, d := reflect.TypeOf(Event{}).NumField(), reflect.TypeOf(DeliveredEvent{}).NumField(); n != 11 || d != 5 {
+	if n, d := reflect.TypeFor[Event]().NumField(), reflect.TypeFor[DeliveredEvent]().NumField(); n != 11 || d != 5 {
 		t.Errorf("Event has %d fields and DeliveredEvent %d, pagejson.go knows 11 and 5", n, d)
 	}
 }
@@ -183,7 +183,7 @@ func FuzzPages(f *testing.F) {
 }
 
 func BenchmarkPages(b *testing.B) {
-	page := &ReadResponse{Reply: Reply{Type: TypeRead}}
+	page := &ReadResponse{Type: TypeRead}
 	body := json.RawMessage(`{"total":12,"note":"aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa"}`)
 	for i := range 1000 {
 		page.Events = append(page.Events, Event{

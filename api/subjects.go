@@ -153,7 +153,7 @@ func (s Subjects) Parse(subject string) (Subject, *Error) {
 // CheckPrefix returns nil when prefix may begin all subjects: one or more tokens of A-Z a-z 0-9 _ -
 // joined by dots.
 func CheckPrefix(prefix string) *Error {
-	for _, token := range strings.Split(prefix, ".") {
+	for token := range strings.SplitSeq(prefix, ".") {
 		if err := checkStoreToken(token); err != nil {
 			return ErrBadName.With("prefix %q: every token needs 1 to %d of A-Z a-z 0-9 _ -", prefix, MaxStoreName)
 		}

@@ -3,7 +3,9 @@ package api
 import (
 	"encoding"
 	"encoding/json"
+	"maps"
 	"reflect"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -88,10 +90,8 @@ func findClocks(t reflect.Type, within []reflect.Type, sent bool) *clocks {
 		t.Implements(textMarshaler) {
 		return nil
 	}
-	for _, outer := range within {
-		if outer == t { // none of our recursive types has nested times
-			return nil
-		}
+	if slices.Contains(within, t) { // none of our recursive types has nested times
+		return nil
 	}
 	within = append(within[:len(within):len(within)], t)
 	c := &clocks{members: map[string]*clocks{}}
@@ -105,9 +105,7 @@ func findClocks(t reflect.Type, within []reflect.Type, sent bool) *clocks {
 			found := findClocks(f.Type, within, sent)
 			if embedded {
 				if found != nil {
-					for name, of := range found.members {
-						c.members[name] = of
-					}
+					maps.Copy(c.members, found.members)
 				}
 				continue
 			}

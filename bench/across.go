@@ -74,7 +74,7 @@ func (b *bench) across(ctx context.Context, stores int) {
 		return
 	}
 	q := &quorate{
-		processes:  processes{dir: filepath.Join(b.dir, "across")},
+		dir:        filepath.Join(b.dir, "across"),
 		binary:     b.quorate,
 		title:      nameQuorate,
 		sleepsSoon: true,

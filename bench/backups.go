@@ -81,8 +81,8 @@ func (b *bench) continuousBackup(ctx context.Context, stores int) {
 
 func (r *backupRun) cluster(dir string, sleepsSoon bool) *quorate {
 	return &quorate{
-		processes: processes{dir: filepath.Join(r.bench.dir, dir)},
-		binary:    r.bench.quorate, title: nameQuorate, sleepsSoon: sleepsSoon,
+		dir:    filepath.Join(r.bench.dir, dir),
+		binary: r.bench.quorate, title: nameQuorate, sleepsSoon: sleepsSoon,
 	}
 }
 

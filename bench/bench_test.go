@@ -171,7 +171,7 @@ func TestTables(t *testing.T) {
 		t.Error("a topic without rows has a table")
 	}
 	head := 0
-	for _, line := range strings.Split(got, "\n") { // every line of a table has as many cells as its header
+	for line := range strings.SplitSeq(got, "\n") { // every line of a table has as many cells as its header
 		n := strings.Count(strings.ReplaceAll(line, `\|`, ""), "|")
 		if head > 0 && n != head && n != 0 {
 			t.Errorf("%d bars and not %d in %q", n, head, line)

@@ -24,7 +24,7 @@ func (b *bench) clients(ctx context.Context) {
 		return
 	}
 	q := &quorate{
-		processes: processes{dir: filepath.Join(b.dir, "clients")}, binary: b.quorate, title: nameQuorate, api: true,
+		dir: filepath.Join(b.dir, "clients"), binary: b.quorate, title: nameQuorate, api: true,
 	}
 	defer q.stop()
 	err := q.start(ctx)
@@ -45,7 +45,7 @@ func (b *bench) clients(ctx context.Context) {
 // numbersOf runs a program that prints only numbers.
 func numbersOf(ctx context.Context, command []string) (numbers []float64, _ error) {
 	out, err := exec.CommandContext(ctx, command[0], command[1:]...).CombinedOutput()
-	for _, word := range strings.Fields(string(out)) {
+	for word := range strings.FieldsSeq(string(out)) {
 		if err == nil {
 			numbers = append(numbers, 0)
 			numbers[len(numbers)-1], err = strconv.ParseFloat(word, 64)

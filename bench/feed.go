@@ -24,7 +24,7 @@ func (b *bench) feed(ctx context.Context) {
 	if ctx.Err() != nil || !b.wanted(feed, limit) || b.late(feed, limit) {
 		return
 	}
-	q := &quorate{processes: processes{dir: filepath.Join(b.dir, "feed")}, binary: b.quorate, title: nameQuorate}
+	q := &quorate{dir: filepath.Join(b.dir, "feed"), binary: b.quorate, title: nameQuorate}
 	defer q.stop()
 	if err := b.feedOf(ctx, q, feed, limit); err != nil {
 		fail(ctx, q, err, feed, limit)
@@ -33,7 +33,7 @@ func (b *bench) feed(ctx context.Context) {
 }
 
 func (b *bench) feedOf(ctx context.Context, q *quorate, feed, limit *result) error {
-	j := &jetStream{processes: processes{dir: filepath.Join(b.dir, "feed-js")}, binary: b.nats}
+	j := &jetStream{dir: filepath.Join(b.dir, "feed-js"), binary: b.nats}
 	defer j.stop()
 	if err := j.start(ctx); err != nil {
 		return err

@@ -43,7 +43,7 @@ func (b *bench) grow(ctx context.Context, stores int) {
 		return
 	}
 	q := &quorate{
-		processes: processes{dir: filepath.Join(b.dir, "grow"), size: 6}, binary: b.quorate,
+		dir: filepath.Join(b.dir, "grow"), size: 6, binary: b.quorate,
 		title: nameQuorate, sleepsSoon: true, founders: 3,
 	}
 	defer q.stop()

@@ -50,7 +50,7 @@ func (b *bench) http(ctx context.Context) {
 		return
 	}
 	q := &quorate{
-		processes: processes{dir: filepath.Join(b.dir, "http")}, binary: b.quorate, title: nameQuorate, api: true,
+		dir: filepath.Join(b.dir, "http"), binary: b.quorate, title: nameQuorate, api: true,
 	}
 	defer q.stop()
 	if err := b.httpOf(ctx, q, rows); err != nil {

@@ -99,9 +99,7 @@ func (w workload) run(
 	took := make([][]time.Duration, w.clients)
 	var wg sync.WaitGroup
 	for i, conn := range conns {
-		wg.Add(1)
-		go func() { // exits when ctx is done
-			defer wg.Done()
+		wg.Go(func() { // exits when ctx is done
 			pace := newPace(i, w.clients, rate)
 			for n := i; ctx.Err() == nil; n += w.clients {
 				began := pace.next(ctx)
@@ -118,7 +116,7 @@ func (w workload) run(
 					took[i] = append(took[i], time.Since(began))
 				}
 			}
-		}()
+		})
 	}
 	wait(ctx, length/4) // until the load is steady
 	counting.Store(true)

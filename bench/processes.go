@@ -132,7 +132,7 @@ func cpuOfFamily(pid string) (sum time.Duration) {
 		sum += time.Duration(ticks) * 10 * time.Millisecond
 	}
 	children, _ := os.ReadFile("/proc/" + pid + "/task/" + pid + "/children")
-	for _, child := range strings.Fields(string(children)) {
+	for child := range strings.FieldsSeq(string(children)) {
 		sum += cpuOfFamily(child)
 	}
 	return sum

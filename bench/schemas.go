@@ -29,7 +29,7 @@ func (b *bench) schemas(ctx context.Context) {
 			userClients), "times that without").lower().note(note),
 	}
 	b.pair(ctx, rows, func() error {
-		q := &quorate{processes: processes{dir: filepath.Join(b.dir, "schemas")}, binary: b.quorate, title: nameQuorate}
+		q := &quorate{dir: filepath.Join(b.dir, "schemas"), binary: b.quorate, title: nameQuorate}
 		defer q.stop()
 		if err := q.start(ctx); err != nil {
 			return err

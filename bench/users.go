@@ -68,9 +68,9 @@ func (b *bench) usersOf(ctx context.Context, rows pairRows) error {
 		return err
 	}
 	guarded := &quorate{
-		processes: processes{dir: filepath.Join(b.dir, "users")}, binary: b.quorate, title: nameQuorate, boss: boss,
+		dir: filepath.Join(b.dir, "users"), binary: b.quorate, title: nameQuorate, boss: boss,
 	}
-	open := &quorate{processes: processes{dir: filepath.Join(b.dir, "no-users")}, binary: b.quorate, title: nameQuorate}
+	open := &quorate{dir: filepath.Join(b.dir, "no-users"), binary: b.quorate, title: nameQuorate}
 	for _, q := range []*quorate{open, guarded} {
 		defer q.stop()
 		if err := q.start(ctx); err != nil {

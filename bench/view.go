@@ -37,7 +37,7 @@ func (b *bench) view(ctx context.Context) {
 	if ctx.Err() != nil || !b.wanted(view, limit) || b.late(view, limit) {
 		return
 	}
-	q := &quorate{processes: processes{dir: filepath.Join(b.dir, "view")}, binary: b.quorate, title: nameQuorate}
+	q := &quorate{dir: filepath.Join(b.dir, "view"), binary: b.quorate, title: nameQuorate}
 	defer q.stop()
 	if err := b.viewOf(ctx, q, view, limit); err != nil {
 		fail(ctx, q, err, view, limit)

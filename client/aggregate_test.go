@@ -307,7 +307,7 @@ func TestLoadGivesUp(t *testing.T) {
 			e.Version = *r.From + 1 // the requested event was removed
 		}
 		return reply(t, &api.ReadResponse{
-			Reply: api.Reply{Type: api.TypeRead}, Incarnation: 1, Stream: "a", Events: []api.Event{e},
+			Type: api.TypeRead, Incarnation: 1, Stream: "a", Events: []api.Event{e},
 			Next: e.Version + 1, LastVersion: &last,
 		})
 	})

@@ -334,8 +334,7 @@ func failedToWrite(err error) bool {
 
 // retryAfter returns how long the cluster asks the client to wait.
 func retryAfter(err error) time.Duration {
-	var e *api.Error
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*api.Error](err); ok {
 		return time.Duration(e.RetryAfterMS) * time.Millisecond
 	}
 	return 0

@@ -96,7 +96,7 @@ func (c *Client) WatchStores(ctx context.Context, after uint64) iter.Seq2[api.Co
 		for wait := 0; ; wait = int(followWait / time.Millisecond) { // no wait at first, to detect a bad position
 			// A node has only committed changes, so this read needs no leader.
 			page, err := c.StoreChanges(ctx, api.ConfigChangesRequest{
-				ReadOptions: api.ReadOptions{Consistency: api.Local},
+				Consistency: api.Local,
 				After:       after, Limit: defaultPageSize, WaitMS: wait,
 			})
 			if err != nil {

@@ -46,7 +46,7 @@ func TestAnswerByTheNextConnection(t *testing.T) {
 		if err := nc.Flush(); err != nil { // the server knows the inbox again
 			t.Error(err)
 		}
-		return reply(t, api.ConfigPutResponse{Reply: api.Reply{Type: api.TypeError}})
+		return reply(t, api.ConfigPutResponse{Type: api.TypeError})
 	})
 	if _, err := client.New(nc, client.WithPrefix("next-connection")).DeleteStore(ctx, "orders",
 		api.ConfigDeleteRequest{}); err != nil {

@@ -76,7 +76,7 @@ func TestRecreatedShorter(t *testing.T) {
 				t.Error(err)
 			}
 			first := &api.ReadResponse{
-				Reply: api.Reply{Type: api.TypeRead}, Incarnation: 1,
+				Type: api.TypeRead, Incarnation: 1,
 				Events: []api.Event{{Position: 1, Stream: "a", ID: "x", Type: "Counted"}}, Next: 1, LastPosition: 5,
 			}
 			switch {
@@ -89,7 +89,7 @@ func TestRecreatedShorter(t *testing.T) {
 				return refusal(t, api.ErrPositionAhead)
 			}
 			return reply(t, &api.ReadResponse{
-				Reply: api.Reply{Type: api.TypeRead}, Incarnation: 2, Events: []api.Event{}, Next: 1, End: true,
+				Type: api.TypeRead, Incarnation: 2, Events: []api.Event{}, Next: 1, End: true,
 			})
 		})
 		var err error
@@ -111,7 +111,7 @@ func TestNodeOfAnOlderStore(t *testing.T) {
 			t.Error(err)
 		}
 		page := &api.ReadResponse{
-			Reply:       api.Reply{Type: api.TypeRead},
+			Type:        api.TypeRead,
 			Incarnation: 2, Events: []api.Event{{Position: *r.After + 1, Stream: "new", ID: "x", Type: "Counted"}},
 			Next: *r.After + 1, End: *r.After == 1, LastPosition: 2,
 		}
@@ -148,7 +148,7 @@ func TestNodeBehind(t *testing.T) {
 		}
 		e := api.Event{Position: *r.After + 1, Stream: "a", ID: "x", Type: "Counted"}
 		return reply(t, &api.ReadResponse{
-			Reply: api.Reply{Type: api.TypeRead}, Incarnation: 1, Events: []api.Event{e},
+			Type: api.TypeRead, Incarnation: 1, Events: []api.Event{e},
 			Next: e.Position, End: e.Position == 3, LastPosition: 3,
 		})
 	})

@@ -24,7 +24,7 @@ func TestASlowRefusalIsHeard(t *testing.T) {
 	}{
 		{"refused", refusal(t, refused), api.ErrNoLeader},
 		{"lost", nil, client.ErrOutcomeUnknown},
-		{"written", reply(t, &api.AppendResponse{Reply: api.Reply{Type: api.TypeAppend}, Position: 7}), nil},
+		{"written", reply(t, &api.AppendResponse{Type: api.TypeAppend, Position: 7}), nil},
 	} {
 		t.Run(r.name, func(t *testing.T) {
 			t.Parallel()

@@ -58,7 +58,7 @@ func TestSubscriptionsFollowAPattern(t *testing.T) {
 	_, across, all := tenants(t, 2)
 	appendTo(t, all[0], counts(1, 2, 3, 4, 5)...)
 	in := consumeAll(t, across.Subscription("mail", api.SubscriptionConfig{Ordered: true}))
-	for _, want := range strings.Fields("1 2 3 4 5") {
+	for want := range strings.FieldsSeq("1 2 3 4 5") {
 		noError(t, in.next(all[0], want).Ack())
 	}
 	if subs, err := all[1].Subscriptions(ctxFor(t)); err != nil || len(subs) != 1 || subs[0].ID != 0 {

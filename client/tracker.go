@@ -355,7 +355,7 @@ func (t *tracker) end(ctx context.Context, v *visit, err error) {
 			delete(t.stuck, name)
 		default:
 			if st.stuck == nil {
-				st.stuck = &stuck{StuckStore: StuckStore{Store: name, Since: time.Now()}}
+				st.stuck = &stuck{Store: name, Since: time.Now()}
 				t.stuck[name] = st.stuck
 			}
 			s := st.stuck

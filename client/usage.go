@@ -45,7 +45,7 @@ func (c *Client) Usage(ctx context.Context, r api.UsageRequest) (*api.UsageRespo
 // usageByName reads all pages in name order, the only order that writes do not change. Its totals are those
 // of the rows that it returns.
 func (c *Client) usageByName(ctx context.Context, r api.UsageRequest) (*api.UsageResponse, error) {
-	all := &api.UsageResponse{Reply: api.Reply{Type: api.TypeUsage}, Stores: []api.StoreUsage{}}
+	all := &api.UsageResponse{Type: api.TypeUsage, Stores: []api.StoreUsage{}}
 	for r.Sort, r.Reverse, r.Limit = api.SortName, false, api.MaxUsage; ; {
 		res, err := c.UsagePage(ctx, r)
 		if err != nil {

@@ -112,7 +112,7 @@ func (v *viewEraser) confirm(ctx context.Context, at Checkpoint, page *api.ReadR
 		defer cancel()
 	}
 	at.Incarnation = max(at.Incarnation, page.Incarnation)
-	m := doubtedMark{Report: Report{Checkpoint: at, Erased: v.Erased.In(at.Incarnation)}, time: v.ErasedTime}
+	m := doubtedMark{Checkpoint: at, Erased: v.Erased.In(at.Incarnation), time: v.ErasedTime}
 	if v.Name != "" && !v.KeepsErased {
 		if m.name = v.Name; v.Parked != nil {
 			m.Parked = v.Parked()

@@ -274,7 +274,7 @@ func TestViewsApplySeveralStoresTogether(t *testing.T) {
 func TestViewsDropNothingInAnotherCluster(t *testing.T) {
 	_, across, _ := tenants(t, 0)
 	m, store := newSums(), strings.Replace(across.Pattern(), "*", "never", 1)
-	m.of[store], m.kept[store] = 5, client.Progress{Checkpoint: client.Checkpoint{Incarnation: 1, Position: 2}}
+	m.of[store], m.kept[store] = 5, client.Progress{Incarnation: 1, Position: 2}
 	if err := m.views(across).CatchUp(ctxFor(t)); !strings.Contains(fmt.Sprint(err), "another cluster") ||
 		m.of[store] != 5 {
 		t.Errorf("CatchUp returns %v, and leaves %v", err, m.of)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"maps"
 	"sync"
 	"time"
 
@@ -97,9 +98,7 @@ func (j *viewJob) progress() map[string]Progress {
 	j.t.mu.Lock()
 	defer j.t.mu.Unlock()
 	all := make(map[string]Progress, len(j.t.stores))
-	for store, p := range j.kept {
-		all[store] = p
-	}
+	maps.Copy(all, j.kept)
 	for store, st := range j.t.stores {
 		if st.state.Progress != (Progress{}) {
 			all[store] = st.state.Progress

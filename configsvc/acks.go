@@ -83,7 +83,7 @@ func (x *Eraser) Ack(
 	ctx context.Context, name string, r api.StoreErasedAckRequest,
 ) (*api.StoreErasedAckResponse, *api.Error) {
 	res := &api.StoreErasedAckResponse{
-		Reply: api.Reply{Type: api.TypeStoreErasedAck}, Store: name, Follower: r.Follower,
+		Type: api.TypeStoreErasedAck, Store: name, Follower: r.Follower,
 	}
 	if err := x.changeAcks(ctx, name, func(a *acks) *api.Error {
 		if err := x.checkErased(name, r.Incarnation); err != nil {

@@ -119,7 +119,7 @@ func (s *Service) reportedBackups(
 	}
 	status, err := backupStatus(record.StoreRecord, noted[store])
 	return &api.BackupStatusResponse{
-		Reply: api.Reply{Type: api.TypeBackupStatus}, BackupStatus: status,
+		Type: api.TypeBackupStatus, BackupStatus: status,
 	}, api.AsError(err)
 }
 

@@ -30,7 +30,7 @@ func (x Catalogue) Read(ctx context.Context, r api.CatalogueRequest, bytes int) 
 	}
 	users, roster := s.Users(), s.Roster()
 	res := &api.CatalogueResponse{
-		Reply: api.Reply{Type: api.TypeCatalogue}, Next: max(r.After, page.Next), End: page.End,
+		Type: api.TypeCatalogue, Next: max(r.After, page.Next), End: page.End,
 		Users: []api.CataloguedUser{}, Followers: []api.CataloguedFollower{}, Schemas: []api.CataloguedSchema{},
 		Settings: api.CataloguedSettings{
 			ClusterSettings: roster.Settings, Replicas: roster.Replicas,
@@ -97,7 +97,7 @@ func (x Catalogue) follower(id string) *api.FollowerRecord {
 
 // Restore writes the records. This node must lead the config store.
 func (x Catalogue) Restore(ctx context.Context, r api.ConfigRestoreRequest) (*api.ConfigRestoreResponse, *api.Error) {
-	res := &api.ConfigRestoreResponse{Reply: api.Reply{Type: api.TypeConfigRestore}}
+	res := &api.ConfigRestoreResponse{Type: api.TypeConfigRestore}
 	if err := x.s.Catchup(ctx, api.ReadOptions{}); err != nil {
 		return nil, err
 	}
@@ -141,7 +141,7 @@ func (x Catalogue) Origin(ctx context.Context) (string, *api.Error) {
 		return "", nil
 	}
 	page, err := x.s.store.Load().ReadStream(ctx, originStream,
-		api.ReadStreamRequest{ReadOptions: api.ReadOptions{Consistency: api.Local}, Limit: 1})
+		api.ReadStreamRequest{Consistency: api.Local, Limit: 1})
 	if err != nil || len(page.Events) == 0 {
 		return "", err
 	}

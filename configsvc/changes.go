@@ -32,7 +32,7 @@ func (s *Service) Changes(
 	}
 	waits, cancel := context.WithTimeout(waits, time.Duration(r.WaitMS)*time.Millisecond)
 	defer cancel()
-	res := &api.ConfigChangesResponse{Reply: api.Reply{Type: api.TypeConfigChanges}}
+	res := &api.ConfigChangesResponse{Type: api.TypeConfigChanges}
 	found := changePage{limit: limit, next: r.After, changes: []api.ConfigEvent{}}
 	read := api.ReadAllRequest{ReadOptions: r.ReadOptions, Limit: limit}
 	for scanned := 0; ; {

@@ -11,11 +11,11 @@ import (
 func conditionsOf(down, nearlyFull, belowReserve string) map[string]condition {
 	all := make(map[string]condition)
 	for short, names := range map[shortage]string{tight: nearlyFull, full: belowReserve} {
-		for _, name := range strings.Fields(names) {
+		for name := range strings.FieldsSeq(names) {
 			all[name] = condition{short: short}
 		}
 	}
-	for _, name := range strings.Fields(down) {
+	for name := range strings.FieldsSeq(down) {
 		all[name] = condition{down: true, short: all[name].short}
 	}
 	return all

@@ -26,7 +26,7 @@ func (x *Followers) where(matches func(*followerRecord) bool) (found []*follower
 // only for the view's user or an admin, since an address is easy to guess.
 func (x *Followers) check(name string, by Reporter, r api.FollowerReport) (*api.FollowerResponse, *api.Error) {
 	asked := &followerRecord{Name: name, FollowerSpec: r.FollowerSpec}
-	res := &api.FollowerResponse{Reply: api.Reply{Type: api.TypeFollower}}
+	res := &api.FollowerResponse{Type: api.TypeFollower}
 	res.Name, res.Stores, res.Reach = asked.Name, asked.Stores, []string{}
 	alike := x.where(func(f *followerRecord) bool { return f.withoutAddress().isLike(asked.withoutAddress()) })
 	if len(alike) == 0 {

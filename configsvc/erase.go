@@ -27,7 +27,7 @@ var errErasedBefore = api.ErrBadRequest.With("it was erased before")
 func (x *Eraser) Erase(
 	ctx context.Context, name string, r api.StoreEraseRequest,
 ) (_ *api.StoreEraseResponse, deletion *Result, _ *api.Error) {
-	s, res := x.s, &api.StoreEraseResponse{Reply: api.Reply{Type: api.TypeStoreErase}}
+	s, res := x.s, &api.StoreEraseResponse{Type: api.TypeStoreErase}
 	done, err := s.write(ctx, r.RequestID, []wish{{
 		store:    name,
 		expected: r.ExpectedVersion,
@@ -122,7 +122,7 @@ func (x *Eraser) Newest(ctx context.Context, name string, o api.ReadOptions) (*a
 	if err := x.s.Catchup(ctx, o); err != nil {
 		return nil, err
 	}
-	res := &api.StoreErasedResponse{Reply: api.Reply{Type: api.TypeStoreErased}, Followers: []string{}}
+	res := &api.StoreErasedResponse{Type: api.TypeStoreErased, Followers: []string{}}
 	x.s.mu.Lock()
 	record, erased := x.s.state.erasures.of(name)
 	if e := x.s.state.entries[name]; erased && e.incarnation > record.Incarnation {
@@ -195,7 +195,7 @@ func (x *Eraser) List(
 		// memory budget.
 		r.After = res.Next
 		news, err := s.store.Load().ReadAll(ctx, api.ReadAllRequest{
-			ReadOptions: api.ReadOptions{Consistency: api.Local}, After: &r.After, Limit: 1, WaitMS: wait,
+			Consistency: api.Local, After: &r.After, Limit: 1, WaitMS: wait,
 		})
 		if err != nil || len(news.Events) == 0 {
 			return res, err
@@ -215,7 +215,7 @@ func (x *Eraser) page(
 	x.s.mu.Lock()
 	list, position := x.s.state.erasures.after(r.After), x.s.state.position
 	x.s.mu.Unlock()
-	res := &api.StoreErasuresResponse{Reply: api.Reply{Type: api.TypeStoreErasures}, Erasures: []api.StoreErasure{}}
+	res := &api.StoreErasuresResponse{Type: api.TypeStoreErasures, Erasures: []api.StoreErasure{}}
 	asked, lookedUp := api.Grant{Stores: []string{cmp.Or(r.Stores, "*")}}, 0
 	for _, e := range list {
 		if !asked.Covers(e.Store) || !sees(e.Store) {

@@ -50,9 +50,7 @@ func (r *followerRecord) isLike(other *followerRecord) bool {
 
 // withoutAddress returns a copy of the record without the " at host:port" with which a SQL view's destination ends.
 func (r followerRecord) withoutAddress() *followerRecord {
-	if at := strings.LastIndex(r.Destination, " at "); at >= 0 {
-		r.Destination = r.Destination[:at]
-	}
+	r.Destination, _, _ = strings.CutLast(r.Destination, " at ")
 	return &r
 }
 

@@ -92,8 +92,8 @@ func (x *Followers) Report(
 		by.Reach = by.Readable
 	}
 	if done, err := x.reportAside(ctx, name, by, r); done || err != nil {
-		return &api.FollowerResponse{Reply: api.Reply{Type: api.TypeFollower},
-			Follower: api.Follower{Name: name, FollowerSpec: r.FollowerSpec, Reach: by.Reach}}, err
+		return &api.FollowerResponse{Type: api.TypeFollower,
+			Name: name, FollowerSpec: r.FollowerSpec, Reach: by.Reach}, err
 	}
 	began := time.Now()
 	record, err := x.register(ctx, name, by, r)
@@ -118,7 +118,7 @@ func (x *Followers) Report(
 	}
 	status.Mark = max(status.Mark, inherited)
 	f := newFollower(record, status)
-	res := &api.FollowerResponse{Reply: api.Reply{Type: api.TypeFollower}, Follower: f.Follower}
+	res := &api.FollowerResponse{Type: api.TypeFollower, Follower: f.Follower}
 	res.New = !record.Created.Before(began)
 	res.Others = time.Since(status.Others) < 2*api.FollowerReportEvery
 	all, err := x.All()
@@ -388,7 +388,7 @@ func (x *Followers) Delete(
 			"which quorate follower list shows", len(found), name)
 	}
 	f := found[0]
-	res := &api.FollowerResponse{Reply: api.Reply{Type: api.TypeFollower}, Follower: f.Follower}
+	res := &api.FollowerResponse{Type: api.TypeFollower, Follower: f.Follower}
 	if r.Restart {
 		next := x.copyOf(f)
 		next.Restarted = time.Now().UTC()

@@ -32,7 +32,7 @@ func (s *Service) History(
 		}
 	}
 	return &api.ConfigHistoryResponse{
-		Reply: api.Reply{Type: api.TypeConfigHistory}, Store: store, Changes: changes,
+		Type: api.TypeConfigHistory, Store: store, Changes: changes,
 		Next: page.Next, End: page.End, Applied: page.Applied,
 	}, nil
 }

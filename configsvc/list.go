@@ -96,7 +96,7 @@ func (s *Service) List(
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	res := &api.ConfigListResponse{
-		Reply: api.Reply{Type: api.TypeConfigList}, Applied: s.store.Load().Applied(), Position: s.state.position,
+		Type: api.TypeConfigList, Applied: s.store.Load().Applied(), Position: s.state.position,
 	}
 	res.Stores, res.Next = s.state.page(q.After, q.Limit, func(store string) bool {
 		return strings.Contains(strings.ToLower(store), part) && sees(store)

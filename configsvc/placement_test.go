@@ -13,7 +13,7 @@ import (
 // rosterOf parses node names. The suffix - marks a drained node, and ! a leaving node.
 func rosterOf(names string) *Roster {
 	r := &Roster{Level: 1}
-	for _, name := range strings.Fields(names) {
+	for name := range strings.FieldsSeq(names) {
 		n := RosterNode{Name: strings.TrimRight(name, "-!")}
 		n.ServerID = n.Name + "~0"
 		n.Drained, n.Leaving = strings.HasSuffix(name, "-"), strings.HasSuffix(name, "!")

@@ -33,7 +33,7 @@ func (s *Service) checkSame(ctx context.Context, id string, done *Result, wishes
 			continue
 		}
 		page, err := s.store.Load().ReadStream(ctx, made.Store,
-			api.ReadStreamRequest{ReadOptions: api.ReadOptions{Consistency: api.Local}, From: &made.Version, Limit: 1})
+			api.ReadStreamRequest{Consistency: api.Local, From: &made.Version, Limit: 1})
 		if err != nil {
 			return err
 		}

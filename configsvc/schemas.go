@@ -145,7 +145,7 @@ func (x *Schemas) Put(
 		return nil, 0, err
 	}
 	res := &api.SchemaResponse{
-		Reply: api.Reply{Type: api.TypeSchema}, Name: name, Stores: next.Stores, Created: old == nil, Planned: r.Plan,
+		Type: api.TypeSchema, Name: name, Stores: next.Stores, Created: old == nil, Planned: r.Plan,
 		Types: file.Types(), OtherTypes: file.OtherTypes(), Warnings: file.Warnings,
 	}
 	if old != nil && old.Warn == next.Warn && slices.Equal(old.Stores, next.Stores) &&
@@ -173,7 +173,7 @@ func (x *Schemas) Delete(
 		return nil, 0, errNoSchema(name)
 	}
 	last := api.SchemaRecord{Name: name, Stores: old.Stores, By: by.Name, Deleted: true}
-	res := &api.SchemaResponse{Reply: api.Reply{Type: api.TypeSchema}, Name: name, Stores: old.Stores, Deleted: true}
+	res := &api.SchemaResponse{Type: api.TypeSchema, Name: name, Stores: old.Stores, Deleted: true}
 	if res.Breaks, err = table.Change(table.With(last), name, r.Force); err != nil {
 		return nil, 0, err
 	}
@@ -245,7 +245,7 @@ func (x *Schemas) Read(ctx context.Context, by SchemaUser, r api.SchemasRequest)
 	if err := x.s.Catchup(ctx, r.ReadOptions); err != nil {
 		return nil, err
 	}
-	res := &api.SchemasResponse{Reply: api.Reply{Type: api.TypeSchemas}, Schemas: []api.SchemaRecord{}}
+	res := &api.SchemasResponse{Type: api.TypeSchemas, Schemas: []api.SchemaRecord{}}
 	if r.History || r.Version != nil {
 		return res, x.readVersions(ctx, by, r, res)
 	}

@@ -176,7 +176,7 @@ const tidyTimeout = 30 * time.Second
 
 // load applies what the local state holds now.
 func (s *Service) load(ctx context.Context, feed *replica.Feed) error {
-	info, aerr := s.store.Load().Info(ctx, api.InfoRequest{ReadOptions: api.ReadOptions{Consistency: api.Local}})
+	info, aerr := s.store.Load().Info(ctx, api.InfoRequest{Consistency: api.Local})
 	if aerr != nil {
 		return aerr
 	}
@@ -335,7 +335,7 @@ func (s *Service) Catchup(ctx context.Context, o api.ReadOptions) *api.Error {
 	if o.Consistency == api.Local {
 		return nil
 	}
-	info, err := s.store.Load().Info(ctx, api.InfoRequest{ReadOptions: api.ReadOptions{Consistency: api.Local}})
+	info, err := s.store.Load().Info(ctx, api.InfoRequest{Consistency: api.Local})
 	if err != nil {
 		return err
 	}
@@ -397,7 +397,7 @@ func (s *Service) Get(ctx context.Context, name string, o api.ReadOptions) (*api
 			name, name)
 	}
 	return &api.ConfigGetResponse{
-		Reply: api.Reply{Type: api.TypeConfigGet}, StoreRecord: &r, Applied: s.store.Load().Applied(),
+		Type: api.TypeConfigGet, StoreRecord: &r, Applied: s.store.Load().Applied(),
 	}, nil
 }
 

@@ -44,7 +44,7 @@ type target struct{ stream, eventID string }
 func (s *Service) PutUser(
 	ctx context.Context, name string, r api.UserPutRequest, by Author,
 ) (_ *api.UserResponse, position uint64, _ *api.Error) {
-	res := &api.UserResponse{Reply: api.Reply{Type: api.TypeUser}, User: name}
+	res := &api.UserResponse{Type: api.TypeUser, User: name}
 	to, decided := target{userStream + name, by.Key}, false
 	position, err := s.changeUsers(ctx, to, &res.Version, func(now *Users) (string, any, *api.Error) {
 		old := now.Named(name)
@@ -117,7 +117,7 @@ func (s *Service) createsUser(ctx context.Context, stream string, version uint64
 func (s *Service) DeleteUser(
 	ctx context.Context, name string, r api.UserDeleteRequest, by Author,
 ) (_ *api.UserResponse, position uint64, _ *api.Error) {
-	res := &api.UserResponse{Reply: api.Reply{Type: api.TypeUser}, User: name, Deleted: true}
+	res := &api.UserResponse{Type: api.TypeUser, User: name, Deleted: true}
 	to := target{userStream + name, by.Key}
 	position, err := s.changeUsers(ctx, to, &res.Version, func(now *Users) (string, any, *api.Error) {
 		old := now.Named(name)
@@ -136,7 +136,7 @@ func (s *Service) DeleteUser(
 func (s *Service) SetAuth(
 	ctx context.Context, r api.AuthRequest, by Author,
 ) (_ *api.AuthResponse, position uint64, _ *api.Error) {
-	res := &api.AuthResponse{Reply: api.Reply{Type: api.TypeAuth}}
+	res := &api.AuthResponse{Type: api.TypeAuth}
 	var version uint64
 	to, decided := target{authStream, by.Key}, false
 	position, err := s.changeUsers(ctx, to, &version, func(now *Users) (string, any, *api.Error) {

@@ -52,7 +52,7 @@ func (co *configurator) backupJobWrite(r *request) (*write, *api.Error) {
 	}
 	be := co.backend.Load()
 	w := co.slowWrite(nil, func(ctx context.Context) (any, *api.Error) {
-		res := &api.BackupJobResponse{Reply: api.Reply{Type: api.TypeBackupJob}}
+		res := &api.BackupJobResponse{Type: api.TypeBackupJob}
 		return res, be.Config.BackupJobs.Report(ctx, o.Patterns, o.Request)
 	})
 	w.Payload = func() ([]byte, error) { return api.Marshal(o) }

@@ -30,7 +30,7 @@ func (rs *reads) clusterInfo(_ context.Context, r *request, _ struct{}) {
 	required := be.Config.Users().Required
 	r.reply(&api.ClusterInfoResponse{
 		AuthRequired: required, Exposed: rs.cfg.Server.Exposed && !required,
-		Reply: api.Reply{Type: api.TypeClusterInfo}, Cluster: be.Directory.ClusterID(),
+		Type: api.TypeClusterInfo, Cluster: be.Directory.ClusterID(),
 		Node: rs.name, Version: api.Version, Prefix: rs.cfg.Server.Prefix, Nodes: members,
 		Unlisted: unlisted, Stores: be.Config.Count(),
 		ZoneRisks: be.Config.Placer.Risks(), Spreading: be.Overview.Spreading(), Upgrade: be.Directory.Upgrade(),

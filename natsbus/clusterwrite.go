@@ -156,7 +156,7 @@ func (w *memberWrite) carryOut(ctx context.Context) (any, *api.Error) {
 		return nil, err
 	}
 	res := &api.MemberResponse{
-		Reply: api.Reply{Type: api.TypeMember}, Node: w.name,
+		Type: api.TypeMember, Node: w.name,
 		Planned: plan, Replicas: effect.copies, Steps: w.steps(&before, &after, effect), Ends: len(effect.loss.Stores),
 		Ended: effect.loss.Stores[:len(effect.loss.Copies)], Copies: effect.loss.Copies,
 	}

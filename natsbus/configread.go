@@ -36,7 +36,7 @@ func (rs *reads) listUsers(r *request) {
 			return nil, err
 		}
 		u := s.Users()
-		res := &api.UsersResponse{Reply: api.Reply{Type: api.TypeUsers}, Required: u.Required, NameUsers: u.NameUsers}
+		res := &api.UsersResponse{Type: api.TypeUsers, Required: u.Required, NameUsers: u.NameUsers}
 		res.Users, res.Next = u.Page(q, r.most())
 		return res, nil
 	}), nil).read(rs, r)

@@ -183,7 +183,7 @@ func (w *configWrite) carryOut(ctx context.Context) (any, *api.Error) {
 				res.Position, late.Description)
 		}
 		return &api.ConfigTxnResponse{
-			Reply:     api.Reply{Type: api.TypeConfigTxn},
+			Type:      api.TypeConfigTxn,
 			RequestID: configsvc.RequestID(w.txn.RequestID),
 			Position:  res.Position,
 			Changes:   res.Changes,
@@ -194,7 +194,7 @@ func (w *configWrite) carryOut(ctx context.Context) (any, *api.Error) {
 	}
 	c := res.Changes[0]
 	answer := &api.ConfigPutResponse{
-		Reply: api.Reply{Type: api.TypeConfigPut}, Store: c.Store, Version: c.Version, Incarnation: c.Incarnation,
+		Type: api.TypeConfigPut, Store: c.Store, Version: c.Version, Incarnation: c.Incarnation,
 		Created: c.Kind == configsvc.Created, Deleted: c.Kind == configsvc.Deleted, Leader: leaders[0],
 	}
 	if answer.Deleted {

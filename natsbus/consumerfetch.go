@@ -57,7 +57,7 @@ func (cs *consumers) fetch(r *request) {
 	defer f.end()
 	ctx, cancel := context.WithDeadline(r.waiter.polls, f.until.Add(readTimeout))
 	defer cancel()
-	res := &api.FetchResponse{Reply: api.Reply{Type: api.TypeFetch}, Subscription: r.subject.Name}
+	res := &api.FetchResponse{Type: api.TypeFetch, Subscription: r.subject.Name}
 	err := cmp.Or(r.checkName(), f.Complete(cs.cfg.Server.Prefix), cs.checkReleases("this fetch"))
 	if err == nil && (!f.KeepExisting || f.SetQuery) && !f.OnlyExisting {
 		f.filter = crc32.ChecksumIEEE([]byte(f.Config.Query.Key())) | 1
@@ -146,7 +146,7 @@ func (f *consumerFetch) reportEnd() *api.Error {
 	if record := f.follower(); record == nil || f.filter == 0 {
 		return nil
 	}
-	report := api.FollowerReport{FollowerSpec: api.FollowerSpec{Stores: f.Stores}, Filter: f.filter, Ends: true}
+	report := api.FollowerReport{Stores: f.Stores, Filter: f.filter, Ends: true}
 	_, err := askInner[api.FollowerResponse](f.writes, f.asker, api.ConfigStore, "follower", f.subscription, report)
 	return err
 }
@@ -426,7 +426,7 @@ func (f *consumerFetch) visitErased(known configsvc.Standing) worklist.Result {
 	if c.Attempt > 0 {
 		r := receipt{store: e.Store, incarnation: e.Incarnation, lease: c.Lease, recoveries: f.recoveries}
 		res.Events = []api.FetchedEvent{{
-			DeliveredEvent: api.DeliveredEvent{Event: e.Event(), Attempt: c.Attempt}, Store: e.Store,
+			Event: e.Event(), Attempt: c.Attempt, Store: e.Store,
 			Incarnation: e.Incarnation, Receipt: r.String(), AckWaitMS: q.Config.AckWaitMS,
 		}}
 	}

@@ -99,7 +99,7 @@ type deletedStore struct {
 // deletedStores returns the deleted stores that have had the name.
 func (rs *reads) deletedStores(ctx context.Context, name, consistency string) (all []deletedStore, _ *api.Error) {
 	var last deletedStore
-	for ask := (api.ConfigHistoryRequest{ReadOptions: api.ReadOptions{Consistency: consistency}}); ; {
+	for ask := (api.ConfigHistoryRequest{Consistency: consistency}); ; {
 		page, err := rs.backend.Load().Config.History(ctx, name, ask, nil)
 		if err != nil {
 			return nil, err

@@ -50,7 +50,7 @@ func decodeFetch(ws *writes, r *request, _ *route.Route) (*write, *api.Error) {
 	if q.Erasures && !r.forwarded {
 		q.Since = ws.oldestConsumer(r.subject.Store, r.subject.Name, q.Since)
 	}
-	w := &write{Write: route.Write{Slow: route.ForwardWait}}
+	w := &write{Slow: route.ForwardWait}
 	w.of(q)
 	until := time.Now().Add(time.Duration(q.WaitMS) * time.Millisecond)
 	f := &fetch{r, w, q.Erasures, until, until.Add(route.ForwardWait), r.at.fetches.end.Next()}
@@ -211,7 +211,7 @@ func (f *fetch) awaitWork(wait context.Context) (res *api.SubscriptionFetchRespo
 // empty is the reply to a fetch that ends early. It does not imply that there are no events.
 func (f *fetch) empty() *api.SubscriptionFetchResponse {
 	return &api.SubscriptionFetchResponse{
-		Reply: api.Reply{Type: api.TypeSubscriptionFetch}, Store: f.subject.Store,
+		Type: api.TypeSubscriptionFetch, Store: f.subject.Store,
 		Subscription: f.subject.Name, Events: []api.DeliveredEvent{},
 	}
 }

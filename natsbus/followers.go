@@ -83,7 +83,7 @@ func (rs *reads) listFollowers(r *request) {
 		})
 		owed, err := s.Eraser.Owed(all)
 		res := &api.FollowersResponse{
-			Reply: api.Reply{Type: api.TypeFollowers}, Followers: make([]api.FollowerProgress, len(all)),
+			Type: api.TypeFollowers, Followers: make([]api.FollowerProgress, len(all)),
 		}
 		progress := map[*configsvc.Follower]*api.FollowerProgress{}
 		for i, f := range all {

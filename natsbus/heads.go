@@ -202,7 +202,7 @@ func (h *headsService) onForwarded(_ context.Context, raw []byte) (any, error) {
 	defer cancel()
 	res, err := h.answer(ctx, q)
 	if err != nil {
-		res = &api.HeadsResponse{Reply: api.Reply{Type: api.TypeHeads, Error: err}}
+		res = &api.HeadsResponse{Type: api.TypeHeads, Error: err}
 	}
 	return res, nil
 }
@@ -233,7 +233,7 @@ func (h *headsService) answer(ctx context.Context, q headsQuestion) (*api.HeadsR
 		return nil, err
 	}
 	res := &api.HeadsResponse{
-		Reply: api.Reply{Type: api.TypeHeads}, Heads: make([]api.Head, len(page.Rows)),
+		Type: api.TypeHeads, Heads: make([]api.Head, len(page.Rows)),
 		Next: h.cursors.seal(page.Next.Change, q.scope(), h.name), End: page.End, Whole: page.Whole,
 		Missing: names(missing),
 	}

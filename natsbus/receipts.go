@@ -71,7 +71,7 @@ func (cs *consumers) settle(
 	if err = cmp.Or(api.CheckSubscriptionName(name), err); err != nil {
 		return nil, err
 	}
-	res := &api.AckResponse{Reply: api.Reply{Type: api.TypeAck}}
+	res := &api.AckResponse{Type: api.TypeAck}
 	var mu sync.Mutex // guards res
 	var asking sync.WaitGroup
 	slots := make(chan struct{}, mostSettling)

@@ -123,14 +123,14 @@ func (ss *submissions) pendingSubmission(s *configsvc.Submission) *api.Submissio
 		state = api.SubmissionRefused
 	}
 	return &api.SubmissionResponse{
-		Reply: api.Reply{Type: api.TypeSubmission}, Submission: configsvc.RequestID(s.ID), State: state,
+		Type: api.TypeSubmission, Submission: configsvc.RequestID(s.ID), State: state,
 		Store: s.Change.Store, Node: ss.name, Accepted: s.Accepted, Reason: s.Reason(),
 	}
 }
 
 func doneSubmission(id string, done *configsvc.Result) *api.SubmissionResponse {
 	res := &api.SubmissionResponse{
-		Reply:      api.Reply{Type: api.TypeSubmission},
+		Type:       api.TypeSubmission,
 		Submission: configsvc.RequestID(id),
 		State:      api.SubmissionDone,
 		Position:   done.Position,

@@ -78,7 +78,7 @@ func (s surveyor) ofStore(ctx context.Context, of delivery.Origin, except uint64
 // one, so the drop itself may move its leader.
 func (s surveyor) settle(ctx context.Context, subscription string, v *verdict) {
 	s.survey(ctx, orphansQuestion{
-		Origin:  delivery.Origin{Store: v.store, Incarnation: v.incarnation, Subscription: subscription},
+		Store: v.store, Incarnation: v.incarnation, Subscription: subscription,
 		Settled: delivery.HeldOf(v.Leases, v.Positions),
 	}, time.Time{})
 }

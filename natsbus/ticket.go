@@ -25,7 +25,7 @@ func (rs *reads) issueTicket(r *request) {
 	if !r.decode(new(struct{})) {
 		return
 	}
-	res := &api.TicketResponse{Reply: api.Reply{Type: api.TypeTicket}, Node: rs.name, URL: rs.backend.Load().URL}
+	res := &api.TicketResponse{Type: api.TypeTicket, Node: rs.name, URL: rs.backend.Load().URL}
 	if pass := rs.server.PassOf(r.asker); pass != nil {
 		res.User, res.ValidMS = pass.User, ticketLife.Milliseconds()
 		res.Ticket = rs.name + "." + rs.tickets.Add(pass.User, pass, time.Now())

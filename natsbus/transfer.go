@@ -145,7 +145,7 @@ func (ls *Leaderships) transferTo(
 	}
 	ls.backend.Load().Overview.Homes.Assign(ctx, store, raftnode.ServerName(leadership.Leader))
 	return &api.TransferResponse{
-		Reply: api.Reply{Type: api.TypeTransfer}, Store: store, From: raftnode.ServerName(from),
+		Type: api.TypeTransfer, Store: store, From: raftnode.ServerName(from),
 		Leader: raftnode.ServerName(leadership.Leader), Term: leadership.Term,
 	}, nil
 }

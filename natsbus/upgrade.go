@@ -24,7 +24,7 @@ func (co *configurator) finishUpgrade(
 	ctx context.Context, q api.FinishUpgradeRequest,
 ) (*api.MemberResponse, *api.Error) {
 	be := co.backend.Load()
-	res := &api.MemberResponse{Reply: api.Reply{Type: api.TypeMember}, Planned: q.Plan}
+	res := &api.MemberResponse{Type: api.TypeMember, Planned: q.Plan}
 	// A node's data directory rejects the previous release only after that node has applied the change.
 	silent := func() []string {
 		answered := co.carriedOut(ctx, co.others(), be.Config.Version())

@@ -75,7 +75,7 @@ func (n *node) verify(ctx context.Context, store string, q api.VerifyRequest) (*
 	}
 	holders := slices.Sorted(slices.Values(slices.Concat(record.Members, record.Readers)))
 	res := &api.VerifyResponse{
-		Reply: api.Reply{Type: api.TypeVerify}, Store: store, Run: cmp.Or(q.Run, nuid.Next()),
+		Type: api.TypeVerify, Store: store, Run: cmp.Or(q.Run, nuid.Next()),
 		Replicas: make([]api.VerifiedReplica, len(holders)),
 	}
 	var wg sync.WaitGroup

@@ -52,7 +52,7 @@ func (w *write) begins(fn begin) *write {
 
 // newWrite returns a write that is forwarded as raw. It is tried once, unless write.of makes it repeatable.
 func newWrite(raw []byte) *write {
-	return &write{Write: route.Write{Weight: 1, Payload: func() ([]byte, error) { return raw, nil }}}
+	return &write{Weight: 1, Payload: func() ([]byte, error) { return raw, nil }}
 }
 
 func provesNothing(*api.Error) bool { return false }

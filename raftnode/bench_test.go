@@ -134,9 +134,7 @@ func BenchmarkCommit(b *testing.B) {
 			b.ResetTimer()
 			var wg sync.WaitGroup
 			for i := range load.clients {
-				wg.Add(1)
-				go func() { // ends when enough was written
-					defer wg.Done()
+				wg.Go(func() { // ends when enough was written
 					for n := i; left.Add(-1) >= 0; n += load.clients {
 						p, err := leaders[n%load.groups].Propose(payload)
 						if err == nil {
@@ -147,7 +145,7 @@ func BenchmarkCommit(b *testing.B) {
 							return
 						}
 					}
-				}()
+				})
 			}
 			wg.Wait()
 			b.StopTimer()

@@ -256,9 +256,7 @@ func (c *changes) begin(g *Group, steps []change) {
 		p.busy = true
 	}
 	c.mu.Unlock()
-	c.node.wg.Add(1)
-	go func() { // ends when raft reports a commit, or the loss of leadership
-		defer c.node.wg.Done()
+	c.node.wg.Go(func() { // ends when raft reports a commit, or the loss of leadership
 		err := g.carryOutAll(steps)
 		g.inflight.Done()
 		c.mu.Lock()
@@ -273,7 +271,7 @@ func (c *changes) begin(g *Group, steps []change) {
 		}
 		c.mu.Unlock()
 		c.poke()
-	}()
+	})
 }
 
 // carryOutAll makes the changes in order, and stops at the first one that fails.

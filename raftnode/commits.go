@@ -171,8 +171,8 @@ func (k *commits) inject() {
 func (k *commits) deliver(n notice) (done bool) {
 	id, from := raft.ServerID(k.group.trans.LocalAddr()), []byte(n.from)
 	req := &raft.AppendEntriesRequest{
-		RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: from, Addr: from},
-		Term:      n.c.term, PrevLogEntry: n.c.index, PrevLogTerm: n.c.entryTerm, LeaderCommitIndex: n.c.index,
+		ProtocolVersion: raft.ProtocolVersionMax, ID: from, Addr: from,
+		Term: n.c.term, PrevLogEntry: n.c.index, PrevLogTerm: n.c.entryTerm, LeaderCommitIndex: n.c.index,
 	}
 	// Checked here, because the transport does not inspect a request to this server itself.
 	if k.group.newcomer.admits(k.group.raft, req.RPCHeader) != nil {

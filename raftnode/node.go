@@ -201,11 +201,7 @@ func Open(cfg Config) (*Node, error) {
 		func() { n.notices.run() },
 		func() { n.changes.run(n.ctx) },
 	} {
-		n.wg.Add(1)
-		go func() { // ends when Close begins
-			defer n.wg.Done()
-			run()
-		}()
+		n.wg.Go(run) // ends when Close begins
 	}
 	return n, nil
 }

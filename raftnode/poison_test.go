@@ -60,8 +60,7 @@ func TestAPeerThatSendsWhatNoLeaderSends(t *testing.T) {
 	id := victim.node.ServerID()
 	refused := func(what string, err error) {
 		t.Helper()
-		var remote *transport.RemoteError
-		if !errors.As(err, &remote) {
+		if _, ok := errors.AsType[*transport.RemoteError](err); !ok {
 			t.Errorf("%s: got %v", what, err)
 		}
 	}

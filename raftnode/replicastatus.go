@@ -219,9 +219,7 @@ func (n *Node) askStatusOf(
 	var mu sync.Mutex // guards all and late
 	var wg sync.WaitGroup
 	for peer, asked := range byPeer {
-		wg.Add(1)
-		go func() { // ends with the answer, or with ctx
-			defer wg.Done()
+		wg.Go(func() { // ends with the answer, or with ctx
 			question := encodeStatuses(asked, own)
 			raw, err := n.transport.Call(ctx, peer, methodStatus, question)
 			if err != nil {
@@ -241,7 +239,7 @@ func (n *Node) askStatusOf(
 				got[i].s.member = peer
 				all[g] = append(all[g], got[i].s)
 			}
-		}()
+		})
 	}
 	wg.Wait()
 	for _, list := range all {

@@ -90,7 +90,7 @@ func TestReadsOfAStoreThatCloses(t *testing.T) {
 			m, s := openLone(t, Config{})
 			read := func(c string, wait int) (*api.ReadResponse, *api.Error) {
 				return s.ReadAll(t.Context(),
-					api.ReadAllRequest{WaitMS: wait, ReadOptions: api.ReadOptions{Consistency: c}})
+					api.ReadAllRequest{WaitMS: wait, Consistency: c})
 			}
 			waited := waitingRead(t, s, func() (*api.ReadResponse, *api.Error) {
 				return read(api.Linearizable, api.MaxWait)
@@ -107,7 +107,7 @@ func TestReadsOfAStoreThatCloses(t *testing.T) {
 				}
 			}
 			if _, err := s.Info(t.Context(),
-				api.InfoRequest{ReadOptions: api.ReadOptions{Consistency: api.Local}}); !errors.Is(err, r.want) {
+				api.InfoRequest{Consistency: api.Local}); !errors.Is(err, r.want) {
 				t.Errorf("info: %v", err)
 			}
 		})

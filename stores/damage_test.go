@@ -128,7 +128,7 @@ func repaired(t *testing.T, m *Manager) *Store {
 		s, open := m.Get("orders")
 		if open {
 			page, err := s.ReadAll(t.Context(),
-				api.ReadAllRequest{ReadOptions: api.ReadOptions{Consistency: api.Local}})
+				api.ReadAllRequest{Consistency: api.Local})
 			if err == nil && len(page.Events) == 3 && bytes.Equal(page.Events[1].DataBase64, marked) {
 				return s
 			}
@@ -271,7 +271,7 @@ func TestDamageEndsReadsThatWait(t *testing.T) {
 	s := replicas[(leads+1)%3]
 	wait := waitingRead(t, s, func() (*api.ReadResponse, *api.Error) {
 		return s.ReadAll(t.Context(),
-			api.ReadAllRequest{WaitMS: api.MaxWait, ReadOptions: api.ReadOptions{Consistency: api.Local}})
+			api.ReadAllRequest{WaitMS: api.MaxWait, Consistency: api.Local})
 	})
 	s.SetAside(fsm.ErrDamaged)
 	if _, err := wait(); !errors.Is(err, api.ErrReplicaDamaged) {

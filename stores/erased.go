@@ -119,7 +119,7 @@ func erasedPage(spec replica.Spec, list []api.Erasure, last uint64) (*api.Erased
 		list = []api.Erasure{}
 	}
 	return &api.ErasedResponse{
-		Reply: api.Reply{Type: api.TypeErased}, Store: spec.Name,
+		Type: api.TypeErased, Store: spec.Name,
 		Incarnation: spec.Incarnation, Erasures: list, Last: last,
 	}, q
 }

@@ -113,5 +113,5 @@ func holdBack(m *Manager, cl class) (release func()) {
 }
 
 func fetchOf(limit int) delivery.Fetch {
-	return delivery.Fetch{SubscriptionFetchRequest: api.SubscriptionFetchRequest{Limit: limit}}
+	return delivery.Fetch{Limit: limit}
 }

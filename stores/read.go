@@ -122,7 +122,7 @@ func (rs sleepRecords) readAtEnd(ctx, wait context.Context, name string, r *api.
 		return nil
 	}
 	res := &api.ReadResponse{
-		Reply: api.Reply{Type: api.TypeRead}, Store: name, Incarnation: n.spec.Incarnation, Events: []api.Event{},
+		Type: api.TypeRead, Store: name, Incarnation: n.spec.Incarnation, Events: []api.Event{},
 		Next: after, End: true, LastPosition: after, Erasures: n.Erasures, Applied: n.Applied,
 	}
 	if r.Query != nil {
@@ -164,7 +164,7 @@ func (m *Manager) FetchAtEnd(
 		return nil
 	}
 	return &api.SubscriptionFetchResponse{
-		Reply: api.Reply{Type: api.TypeSubscriptionFetch}, Store: name, Subscription: subscription, ID: sub.ID,
+		Type: api.TypeSubscriptionFetch, Store: name, Subscription: subscription, ID: sub.ID,
 		Incarnation: n.spec.Incarnation, Revision: sub.Revision, Events: []api.DeliveredEvent{},
 	}
 }

@@ -250,7 +250,7 @@ func openJournal(run Run) (*journal, error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
-	for _, store := range strings.Fields(string(lines)) {
+	for store := range strings.FieldsSeq(string(lines)) {
 		j.done[store] = true
 	}
 	j.file, err = os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)

@@ -27,7 +27,7 @@ func newMachine(t *testing.T, stores ...string) *machine {
 	c, dir := quoratetest.StartCluster(t, 1, quoratetest.WithStores(stores...)), t.TempDir()
 	data := must(filepath.Glob(filepath.Join(dir, "..", "*", "n1")))[0] // in another TempDir of the test
 	return &machine{
-		&site{Writer: Writer{Client: c.Client(), Timeout: time.Minute, Warn: t.Logf}, t: t, dir: dir}, c, data,
+		&site{Client: c.Client(), Timeout: time.Minute, Warn: t.Logf, t: t, dir: dir}, c, data,
 	}
 }
 

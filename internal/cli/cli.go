@@ -259,8 +259,7 @@ func (r *remark) Unwrap() error { return r.error }
 // the text that package client wraps around an error from the cluster, such as the subject.
 func report(w io.Writer, err error) int {
 	remarked := ""
-	var r *remark
-	if errors.As(err, &r) {
+	if r, ok := errors.AsType[*remark](err); ok {
 		remarked = " (" + r.words + ")"
 	}
 	var usage usageError

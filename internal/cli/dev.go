@@ -66,13 +66,11 @@ func (c *devCmd) Run(e *env) error {
 				cfg.Join = append(cfg.Join, addr(6222, j))
 			}
 		}
-		wg.Add(1)
-		go func() { // ends when the node serves or has failed
-			defer wg.Done()
+		wg.Go(func() { // ends when the node serves or has failed
 			if nodes[i], errs[i] = node.Start(ctx, cfg); errs[i] != nil {
 				cancel() // otherwise the other nodes would wait forever for this one
 			}
-		}()
+		})
 	}
 	wg.Wait()
 	started := func() error {

@@ -124,8 +124,7 @@ func explainSilence(err error) error {
 
 // explainOther is like explain, for an error that is not a reply from the cluster.
 func (e *env) explainOther(err error) error {
-	var usage usageError
-	if errors.As(err, &usage) {
+	if _, ok := errors.AsType[usageError](err); ok {
 		return usageError{errors.New(documents.ReplaceAllStringFunc(err.Error(), documentURL))}
 	}
 	if e.client == nil || !errors.Is(err, nats.ErrNoResponders) {
@@ -137,8 +136,7 @@ func (e *env) explainOther(err error) error {
 	if real := prefixOf(e.client.Conn()); real != "" && real != ours {
 		said = otherPrefix(real, ours)
 	}
-	var remarked *remark
-	if errors.As(err, &remarked) { // keep the remark on progress and on how to resume
+	if remarked, ok := errors.AsType[*remark](err); ok { // keep the remark on progress and on how to resume
 		return remarkf(said, "%s", remarked.words)
 	}
 	return said

@@ -116,7 +116,7 @@ func (c *readCmd) one(e *env) error {
 			"leave out STREAM and all else that selects")
 	}
 	r := api.EventRequest{
-		ReadOptions: api.ReadOptions{Consistency: c.Consistency},
+		Consistency: c.Consistency,
 		Position:    *cmp.Or(c.Position, new(uint64)),
 		ID:          *cmp.Or(c.EventID, new(string)),
 		Source:      c.EventSource,

@@ -122,7 +122,7 @@ func (r *patternRead) start(ctx context.Context, heads map[string]api.Head) map[
 		mu.Lock()
 		defer mu.Unlock()
 		if position > 0 {
-			p := client.Progress{Checkpoint: client.Checkpoint{Incarnation: h.Incarnation, Position: position}}
+			p := client.Progress{Incarnation: h.Incarnation, Position: position}
 			if position == h.Position && !h.Unsure {
 				p.History = h.History.Events()
 			}

@@ -173,8 +173,7 @@ func (c *serverCmd) Run(e *env) error {
 			log.Info("stopped before the cluster was formed")
 			return nil
 		}
-		var mistake node.ConfigError
-		if errors.As(err, &mistake) {
+		if _, ok := errors.AsType[node.ConfigError](err); ok {
 			return usageError{err}
 		}
 		return c.explainListen(err)

@@ -91,7 +91,7 @@ func (c *storeCreateCmd) exists(
 			c.Name, c.Name)
 	}
 	res := api.ConfigPutResponse{
-		Reply:       api.Reply{Type: api.TypeConfigPut},
+		Type:        api.TypeConfigPut,
 		Store:       c.Name,
 		Version:     record.Version,
 		Incarnation: record.Incarnation,
@@ -206,7 +206,7 @@ func (c *storeUpdateCmd) Run(e *env) error {
 		// Nothing changes, so no new version is written.
 		if options == record.Options && expected == int64(record.Version) {
 			res := api.ConfigPutResponse{
-				Reply:       api.Reply{Type: api.TypeConfigPut},
+				Type:        api.TypeConfigPut,
 				Store:       c.Name,
 				Version:     record.Version,
 				Incarnation: record.Incarnation,

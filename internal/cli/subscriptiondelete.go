@@ -51,7 +51,7 @@ func (c *subscriptionDeleteCmd) inErased(
 ) (*api.SubscriptionDeleteResponse, error) {
 	_, err := cl.AckStoreErased(ctx, c.Store, api.StoreErasedAckRequest{Follower: c.Name, Incarnation: incarnation})
 	return &api.SubscriptionDeleteResponse{
-		Reply: api.Reply{Type: api.TypeSubscriptionDelete}, Store: c.Store, Subscription: c.Name, Deleted: true,
+		Type: api.TypeSubscriptionDelete, Store: c.Store, Subscription: c.Name, Deleted: true,
 	}, err
 }
 

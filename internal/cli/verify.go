@@ -109,7 +109,7 @@ func (c *verifyCmd) allNames(e *env, cl *client.Client) ([]string, error) {
 
 func (c *verifyCmd) list(ctx context.Context, cl *client.Client, consistency string) ([]string, error) {
 	names := []string{api.ConfigStore}
-	for q := (api.ConfigListRequest{ReadOptions: api.ReadOptions{Consistency: consistency}, Limit: 1000}); ; {
+	for q := (api.ConfigListRequest{Consistency: consistency, Limit: 1000}); ; {
 		try, cancel := context.WithTimeout(ctx, c.Timeout)
 		page, err := cl.StoresPage(try, q)
 		cancel()

@@ -78,7 +78,7 @@ var formats = func() map[string]*format {
 		"date-time": {isDateTime, "a date and time with a zone, such as 2030-12-31T23:59:00Z"},
 		"uuid":      {isUUID, "a UUID"},
 	}
-	for _, version := range strings.Split("12345678", "") { // as Pydantic writes and reads them
+	for version := range strings.SplitSeq("12345678", "") { // as Pydantic writes and reads them
 		fits := func(s string) bool { return isUUID(s) && s[14:15] == version && strings.Contains("89abAB", s[19:20]) }
 		all["uuid"+version] = &format{fits, "a UUID of version " + version}
 	}

@@ -290,5 +290,5 @@ func (r *Results) Doubt(unsure *api.Error) {
 
 // Response returns the reply.
 func (r *Results) Response() *api.AppendsResponse {
-	return &api.AppendsResponse{Reply: api.Reply{Type: api.TypeAppends}, Results: r.Raw}
+	return &api.AppendsResponse{Type: api.TypeAppends, Results: r.Raw}
 }

@@ -187,11 +187,9 @@ func (c *conn) sweep() {
 // run reads answers until the connection breaks, and then ends everything that waits for it.
 func (c *conn) run() {
 	t := c.transport
-	t.wg.Add(1)
-	go func() { // ends when a write fails, or when c.fail stops the outbox
-		defer t.wg.Done()
+	t.wg.Go(func() { // ends when a write fails, or when c.fail stops the outbox
 		c.fail(c.out.run(c.Conn, t.cfg.IOTimeout))
-	}()
+	})
 	for {
 		in, err := c.in.next()
 		if err != nil {

@@ -20,7 +20,7 @@ func TestAStreamThatIsCutOffGivesWholeMessagesOnly(t *testing.T) {
 		}
 		at += frameHead + n
 	}
-	for cut := 0; cut < len(raw); cut++ {
+	for cut := range raw {
 		if !interesting[cut] && cut%1009 != 0 {
 			continue
 		}

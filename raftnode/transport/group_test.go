@@ -98,7 +98,7 @@ func TestEachMessageReachesRaftAndItsAnswerComesBack(t *testing.T) {
 		}
 	})
 	t.Run("TimeoutNow", func(t *testing.T) {
-		answer(func(raft.RPC) any { return &raft.TimeoutNowResponse{RPCHeader: raft.RPCHeader{ProtocolVersion: 3}} })
+		answer(func(raft.RPC) any { return &raft.TimeoutNowResponse{ProtocolVersion: 3} })
 		var resp raft.TimeoutNowResponse
 		if err := from.TimeoutNow("n2~b", "n2~b", &raft.TimeoutNowRequest{RPCHeader: h}, &resp); err != nil ||
 			resp.ProtocolVersion != 3 {

@@ -176,11 +176,7 @@ func (t *Transport) spawn(f func()) bool {
 	if t.closed {
 		return false
 	}
-	t.wg.Add(1)
-	go func() { // ends with f; each caller documents when
-		defer t.wg.Done()
-		f()
-	}()
+	t.wg.Go(f) // each caller documents when it ends
 	return true
 }
 

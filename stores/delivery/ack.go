@@ -161,7 +161,7 @@ func (d *delivery) next() *fsm.SubscriptionProgress {
 	slices.SortFunc(p.Attempts, func(a, b fsm.Attempt) int { return cmp.Compare(a.Position, b.Position) })
 	for _, it := range c.parked {
 		p.Parked = append(p.Parked,
-			fsm.Park{Attempt: fsm.Attempt{Position: it.position, N: it.tries}, Reason: it.reason})
+			fsm.Park{Position: it.position, N: it.tries, Reason: it.reason})
 	}
 	slices.SortFunc(p.Parked, func(a, b fsm.Park) int { return cmp.Compare(a.Position, b.Position) })
 	taken := *c

@@ -301,7 +301,7 @@ func (d *delivery) markDone(it *item) {
 		d.pending.parked = append(d.pending.parked, it)
 	case it.until != 0:
 		d.pending.postponed = append(d.pending.postponed,
-			fsm.Postponed{Attempt: fsm.Attempt{Position: it.position, N: it.tries}, Due: it.until})
+			fsm.Postponed{Position: it.position, N: it.tries, Due: it.until})
 	default:
 		d.pending.acked = append(d.pending.acked, it.position)
 	}

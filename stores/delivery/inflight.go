@@ -62,7 +62,7 @@ func (s *Service) Deliveries(
 
 func (s *Service) deliveriesResponse() *api.DeliveriesResponse {
 	return &api.DeliveriesResponse{
-		Reply:      api.Reply{Type: api.TypeDeliveries},
+		Type:       api.TypeDeliveries,
 		Store:      s.replica.Name(),
 		Deliveries: []api.Delivery{},
 		FromLeader: s.Delivers(),

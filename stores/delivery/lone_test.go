@@ -113,5 +113,5 @@ func fetchAll(s *store) (*api.SubscriptionFetchResponse, *api.Error) {
 }
 
 func fetchOf(limit int) Fetch {
-	return Fetch{SubscriptionFetchRequest: api.SubscriptionFetchRequest{Limit: limit}}
+	return Fetch{Limit: limit}
 }

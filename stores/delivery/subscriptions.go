@@ -46,7 +46,7 @@ func (s *Service) create(
 		}
 		info, _ := s.subscriptionInfo(&v.Subscription) // the change is committed even if this read fails
 		return &api.SubscriptionCreateResponse{
-			Reply: api.Reply{Type: api.TypeSubscriptionCreate}, Store: s.replica.Name(),
+			Type: api.TypeSubscriptionCreate, Store: s.replica.Name(),
 			Created: v.Created, SubscriptionInfo: info,
 		}
 	}, done)
@@ -103,7 +103,7 @@ func (s *Service) UpdateSubscription(name string, r api.SubscriptionUpdateReques
 		}
 		info, _ := s.subscriptionInfo(&v.Subscription) // the change is committed even if this read fails
 		return &api.SubscriptionUpdateResponse{
-			Reply: api.Reply{Type: api.TypeSubscriptionUpdate}, Store: s.replica.Name(),
+			Type: api.TypeSubscriptionUpdate, Store: s.replica.Name(),
 			Changed: v.Changed, SubscriptionInfo: info,
 		}
 	}, done)
@@ -121,7 +121,7 @@ func (s *Service) DeleteSubscription(name string, r api.SubscriptionDeleteReques
 			return api.ErrSubscriptionNotFound.With("subscription %s of store %s was deleted", name, s.replica.Name())
 		})
 		return &api.SubscriptionDeleteResponse{
-			Reply:        api.Reply{Type: api.TypeSubscriptionDelete},
+			Type:         api.TypeSubscriptionDelete,
 			Store:        s.replica.Name(),
 			Subscription: name,
 			Deleted:      value.(bool),
@@ -250,7 +250,7 @@ func (s *Service) fetchResponse(
 		events[i].Recoveries = recoveriesIn(id)
 	}
 	return &api.SubscriptionFetchResponse{
-		Reply: api.Reply{Type: api.TypeSubscriptionFetch}, Store: s.replica.Name(), Subscription: name, ID: id,
+		Type: api.TypeSubscriptionFetch, Store: s.replica.Name(), Subscription: name, ID: id,
 		Incarnation: s.replica.Spec().Incarnation, Events: events, Lag: lag,
 	}
 }
@@ -387,7 +387,7 @@ func (s *Service) sendAck(
 
 func (s *Service) ackResponse(name string, n int, cursor uint64) *api.SubscriptionAckResponse {
 	return &api.SubscriptionAckResponse{
-		Reply: api.Reply{Type: api.TypeSubscriptionAck}, Store: s.replica.Name(),
+		Type: api.TypeSubscriptionAck, Store: s.replica.Name(),
 		Subscription: name, Done: n, Cursor: cursor,
 	}
 }
@@ -431,7 +431,7 @@ func (s *Service) Subscription(
 		return nil, s.replica.APIError(err)
 	}
 	return &api.SubscriptionResponse{
-		Reply: api.Reply{Type: api.TypeSubscription}, Store: s.replica.Name(), SubscriptionInfo: info, Applied: applied,
+		Type: api.TypeSubscription, Store: s.replica.Name(), SubscriptionInfo: info, Applied: applied,
 	}, nil
 }
 
@@ -445,7 +445,7 @@ func (s *Service) Subscriptions(ctx context.Context, o api.ReadOptions) (*api.Su
 		return nil, s.replica.APIError(err)
 	}
 	res := &api.SubscriptionsResponse{
-		Reply:         api.Reply{Type: api.TypeSubscriptions},
+		Type:          api.TypeSubscriptions,
 		Store:         s.replica.Name(),
 		Subscriptions: []api.SubscriptionInfo{},
 		Applied:       applied,
@@ -479,7 +479,7 @@ func (s *Service) Parked(ctx context.Context, name string, r api.ParkedRequest) 
 		return nil, s.replica.APIError(err)
 	}
 	res := &api.ParkedResponse{
-		Reply: api.Reply{Type: api.TypeParked}, Store: s.replica.Name(), Subscription: name,
+		Type: api.TypeParked, Store: s.replica.Name(), Subscription: name,
 		Events: []api.ParkedEvent{}, Next: r.After, End: end, Applied: applied,
 	}
 	size := 0

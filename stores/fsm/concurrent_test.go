@@ -29,9 +29,7 @@ func TestReadersUnderAppliesAndFlushes(t *testing.T) {
 	var readers sync.WaitGroup
 	reads := make([]atomic.Int64, 4)
 	for r := range reads {
-		readers.Add(1)
-		go func() { // ends when everything is applied, or at the first error
-			defer readers.Done()
+		readers.Go(func() { // ends when everything is applied, or at the first error
 			for last := uint64(0); ; reads[r].Add(1) {
 				select {
 				case <-stop:
@@ -93,7 +91,7 @@ func TestReadersUnderAppliesAndFlushes(t *testing.T) {
 					return
 				}
 			}
-		}()
+		})
 	}
 	flushed := make(chan error, 1)
 	go func() { // ends when everything is applied

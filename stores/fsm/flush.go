@@ -285,9 +285,7 @@ func (f *FSM) kick(done func()) bool {
 		return false
 	}
 	f.kicked = true
-	f.background.Add(1)
-	go func() { // ends when little is left to flush
-		defer f.background.Done()
+	f.background.Go(func() { // ends when little is left to flush
 		defer done()
 		for {
 			err := f.Flush()
@@ -300,7 +298,7 @@ func (f *FSM) kick(done func()) bool {
 			}
 			f.mu.Unlock()
 		}
-	}()
+	})
 	return true
 }
 

@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -79,9 +80,7 @@ func (m *keysMachine) batch(t *rapid.T, publish bool, fn func(a *applier) error)
 func (m *keysMachine) Change(t *rapid.T) {
 	publish := rapid.IntRange(0, 3).Draw(t, "undo") > 0
 	inside := make(map[string]string)
-	for k, v := range m.model {
-		inside[k] = v
-	}
+	maps.Copy(inside, m.model)
 	m.batch(t, publish, func(a *applier) error {
 		for range rapid.IntRange(1, 6).Draw(t, "changes") {
 			key := drawKey(t)

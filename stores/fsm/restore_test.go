@@ -334,7 +334,7 @@ func filledWithAll(t *testing.T) *FSM {
 		},
 		&SubscriptionCreate{Name: "mail", Time: testTime, Config: raw},
 		&SubscriptionProgress{Name: "mail", ID: 1, Time: testTime, Acked: []uint64{2}, Parked: []Park{{
-			Attempt: Attempt{Position: 1, N: 3}, Reason: "why",
+			Position: 1, N: 3, Reason: "why",
 		}}},
 	} {
 		if _, err := take(t, f, c); err != nil {

@@ -315,9 +315,7 @@ func TestScavengeUnderLoad(t *testing.T) {
 	var swept int
 	var given int64
 	run := func(fn func() error) {
-		wg.Add(1)
-		go func() { // ends when everything is applied, or with an error
-			defer wg.Done()
+		wg.Go(func() { // ends when everything is applied, or with an error
 			for {
 				select {
 				case <-stop:
@@ -329,7 +327,7 @@ func TestScavengeUnderLoad(t *testing.T) {
 					return
 				}
 			}
-		}()
+		})
 	}
 	run(func() error {
 		did, err := f.Scavenge()

@@ -323,9 +323,9 @@ func parseCondition(t *testing.T, word string) (c api.Condition) {
 
 func parseQuery(t *testing.T, word string) *api.Query {
 	q := &api.Query{}
-	for _, item := range strings.Split(strings.TrimPrefix(word, "?"), "|") {
+	for item := range strings.SplitSeq(strings.TrimPrefix(word, "?"), "|") {
 		var it api.QueryItem
-		for _, part := range strings.Split(item, "&") {
+		for part := range strings.SplitSeq(item, "&") {
 			name, texts, _ := strings.Cut(part, "=")
 			into, ok := map[string]*[]string{
 				"types": &it.Types, "tags": &it.Tags, "prefixes": &it.TypePrefixes, "streams": &it.StreamPrefixes,

@@ -56,9 +56,7 @@ func (f *FSM) OpenSnapshot() (index, term uint64, size int64, rc io.ReadCloser, 
 		release()
 		return 0, 0, 0, nil, err
 	}
-	s.done.Add(1)
-	go func() { // ends when everything is read, the reader is closed, or the stream is aborted
-		defer s.done.Done()
+	s.done.Go(func() { // ends when everything is read, the reader is closed, or the stream is aborted
 		defer release()
 		defer tx.Rollback()
 		crc := crc32.New(castagnoli)
@@ -78,7 +76,7 @@ func (f *FSM) OpenSnapshot() (index, term uint64, size int64, rc io.ReadCloser, 
 		delete(f.streams, s)
 		f.mu.Unlock()
 		pw.CloseWithError(err)
-	}()
+	})
 	return st.applied, st.term, length + trailerSize, s, nil
 }
 

@@ -334,7 +334,7 @@ func (c *SubscriptionCreate) apply(a *applier) (any, *api.Error, error) {
 	}
 	s := Subscription{
 		Name: string([]byte(c.Name)), ID: id, Created: time.UnixMicro(c.Time).UTC(), Config: config,
-		Encoded: bytes.Clone(c.Config), Progress: Progress{Floor: floor}, LastPosition: a.st.position,
+		Encoded: bytes.Clone(c.Config), Floor: floor, LastPosition: a.st.position,
 	}
 	return SubscriptionCreated{Created: true, Subscription: s}, nil, a.putProgress(c.Name, id, &s.Progress)
 }

@@ -139,7 +139,7 @@ func (f *FSM) Parked(name string, after uint64, limit int) (list []ParkedEvent, 
 func decodeParked(key string, value []byte) (ParkedEvent, error) {
 	r := newReader(value)
 	p := ParkedEvent{
-		Park: Park{Attempt: Attempt{Position: parkedPosition(key), N: int(r.Uvarint())}},
+		Position: parkedPosition(key), N: int(r.Uvarint()),
 		Time: time.UnixMicro(r.Varint()).UTC(),
 	}
 	p.Reason = r.text()

@@ -42,7 +42,7 @@ func (s *reader) BackupEvents(ctx context.Context, r api.BackupRequest) (*api.Ba
 		return nil, s.APIError(err)
 	}
 	return &api.BackupResponse{
-		Reply: api.Reply{Type: api.TypeBackup}, Store: s.Name(), Incarnation: s.spec.Incarnation,
+		Type: api.TypeBackup, Store: s.Name(), Incarnation: s.spec.Incarnation,
 		Page: page.Page, Events: page.Events, Next: page.Next, End: page.End,
 		LastPosition: page.LastPosition, Applied: page.Applied,
 		Follows: page.Follows,
@@ -132,7 +132,7 @@ func (s *reader) newKeySet(since api.History) (res *api.BackupKeysResponse, err 
 		return nil, err
 	}
 	set.head = api.BackupKeysResponse{
-		Reply: api.Reply{Type: api.TypeBackupKeys}, Store: s.Name(), Incarnation: s.spec.Incarnation,
+		Type: api.TypeBackupKeys, Store: s.Name(), Incarnation: s.spec.Incarnation,
 		Pages: max(len(set.ends), min(len(first), 1)), Keys: keys,
 		Position: at.Position, Applied: at.Applied, History: at.History,
 		Changes: at.Changes, Subscriptions: at.Subscriptions,

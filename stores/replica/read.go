@@ -112,7 +112,7 @@ func (s *reader) ReadStream(
 	}
 	last := page.LastVersion
 	res := &api.ReadResponse{
-		Reply: api.Reply{Type: api.TypeRead}, Store: s.Name(), Incarnation: s.spec.Incarnation, Continues: other,
+		Type: api.TypeRead, Store: s.Name(), Incarnation: s.spec.Incarnation, Continues: other,
 		Stream: stream, Snapshot: page.Snapshot, Events: notNil(page.Events), Next: page.Next, End: page.End,
 		LastVersion: &last, LastPosition: page.LastPosition, Applied: page.Applied,
 	}
@@ -198,7 +198,7 @@ func (s *reader) ReadAll(ctx context.Context, r api.ReadAllRequest) (*api.ReadRe
 		return nil, err
 	}
 	res := &api.ReadResponse{
-		Reply: api.Reply{Type: api.TypeRead}, Store: s.Name(), Incarnation: s.spec.Incarnation,
+		Type: api.TypeRead, Store: s.Name(), Incarnation: s.spec.Incarnation,
 		Continues: other, Events: notNil(page.Events), Next: page.Next, End: page.End, LastPosition: page.LastPosition,
 		Erasures: page.Erasures, Applied: page.Applied,
 	}
@@ -339,7 +339,7 @@ func (s *reader) Streams(ctx context.Context, r api.StreamsRequest) (*api.Stream
 		return nil, s.APIError(err)
 	}
 	res := &api.StreamsResponse{
-		Reply: api.Reply{Type: api.TypeStreams}, Store: s.Name(), Streams: page, End: end, Applied: applied,
+		Type: api.TypeStreams, Store: s.Name(), Streams: page, End: end, Applied: applied,
 	}
 	if page == nil {
 		res.Streams = []api.StreamInfo{}
@@ -368,7 +368,7 @@ func (s *Replica) Info(ctx context.Context, r api.InfoRequest) (*api.StoreInfoRe
 		l = s.Seen()
 	}
 	res := &api.StoreInfoResponse{
-		Reply: api.Reply{Type: api.TypeStoreInfo}, Store: s.Name(), Incarnation: s.spec.Incarnation,
+		Type: api.TypeStoreInfo, Store: s.Name(), Incarnation: s.spec.Incarnation,
 		Leader: raftnode.ServerName(l.Leader), Term: l.Term, Asleep: s.Asleep(), History: history,
 		Streams: info.Streams, Events: info.Events, LastPosition: info.LastPosition, DiskBytes: info.DiskBytes,
 		Bytes: info.Bytes, Limits: s.Limits(), Restoring: info.Restoring, Applied: info.Applied,
@@ -428,7 +428,7 @@ func (s *reader) Event(ctx context.Context, r api.EventRequest) (*api.ReadRespon
 		return nil, s.APIError(err)
 	}
 	return &api.ReadResponse{
-		Reply: api.Reply{Type: api.TypeRead},
+		Type:  api.TypeRead,
 		Store: s.Name(), Incarnation: s.spec.Incarnation, Events: notNil(page.Events), Next: r.Position, End: true,
 		LastPosition: s.Machine.LastPosition(), Applied: s.Applied(),
 	}, nil
@@ -468,7 +468,7 @@ func (s *reader) Types(ctx context.Context, r api.TypesRequest) (*api.TypesRespo
 	if more || types == nil {
 		types = []string{}
 	}
-	return &api.TypesResponse{Reply: api.Reply{Type: api.TypeTypes}, Store: s.Name(), Types: types, TooMany: more}, nil
+	return &api.TypesResponse{Type: api.TypeTypes, Store: s.Name(), Types: types, TooMany: more}, nil
 }
 
 // Page reads up to limit events that the query selects, after the position after and up to upTo (0 for no

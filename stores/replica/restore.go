@@ -68,7 +68,7 @@ func (s *writer) Restore(r api.RestoreRequest, done Done) *api.Error {
 			s.cfg.OnRestored()
 		}
 		return &api.RestoreResponse{
-			Reply: api.Reply{Type: api.TypeRestore}, Store: s.Name(), Position: v.Position, Keys: v.Keys, Done: v.Done,
+			Type: api.TypeRestore, Store: s.Name(), Position: v.Position, Keys: v.Keys, Done: v.Done,
 		}
 	}, done)
 }

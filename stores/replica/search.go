@@ -20,7 +20,7 @@ func (s *reader) Search(ctx context.Context, r api.SearchRequest) (*api.SearchRe
 	if err := s.Catchup(ctx, r.ReadOptions); err != nil {
 		return nil, err
 	}
-	res := &api.SearchResponse{Reply: api.Reply{Type: api.TypeSearch}, Store: s.Name(), Events: []api.EventSummary{}}
+	res := &api.SearchResponse{Type: api.TypeSearch, Store: s.Name(), Events: []api.EventSummary{}}
 	limit, contains := cmp.Or(r.Limit, api.MaxSearchLimit), api.Containing(r.Contains)
 	events, bytes := api.MaxSearchEvents, api.MaxSearchBytes // remaining budget
 	for n := limit; ; n = min(searchStretch, events) {

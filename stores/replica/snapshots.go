@@ -30,7 +30,7 @@ func (s *writer) PutSnapshot(stream string, r api.SnapshotPutRequest, done Done)
 	return s.Change(c, func(value any) any {
 		v := value.(fsm.SnapshotResult)
 		return &api.SnapshotPutResponse{
-			Reply: api.Reply{Type: api.TypeSnapshotPut}, Store: s.Name(), Stream: stream, Version: r.Version,
+			Type: api.TypeSnapshotPut, Store: s.Name(), Stream: stream, Version: r.Version,
 			Replaced: v.Replaced, Dropped: v.Dropped,
 		}
 	}, done)
@@ -84,7 +84,7 @@ func (s *writer) DeleteSnapshots(stream string, r api.SnapshotDeleteRequest, don
 	}
 	return s.Change(fsm.Once(r.RequestID, c), func(value any) any {
 		return &api.SnapshotDeleteResponse{
-			Reply:   api.Reply{Type: api.TypeSnapshotDelete},
+			Type:    api.TypeSnapshotDelete,
 			Store:   s.Name(),
 			Stream:  stream,
 			Deleted: value.(fsm.SnapshotResult).Dropped,
@@ -110,7 +110,7 @@ func (s *reader) Snapshot(
 			stream, stream)
 	}
 	return &api.SnapshotResponse{
-		Reply: api.Reply{Type: api.TypeSnapshot}, Store: s.Name(), Stream: stream, Snapshot: found, Applied: applied,
+		Type: api.TypeSnapshot, Store: s.Name(), Stream: stream, Snapshot: found, Applied: applied,
 	}, nil
 }
 
@@ -129,7 +129,7 @@ func (s *reader) Snapshots(
 		list = []api.SnapshotInfo{}
 	}
 	return &api.SnapshotsResponse{
-		Reply: api.Reply{Type: api.TypeSnapshots}, Store: s.Name(), Stream: stream, Snapshots: list, Applied: applied,
+		Type: api.TypeSnapshots, Store: s.Name(), Stream: stream, Snapshots: list, Applied: applied,
 	}, nil
 }
 

@@ -80,7 +80,7 @@ func (s *writer) changeStream(c *fsm.StreamChange, requestID string, done Done) 
 		v := value.(fsm.StreamResult)
 		s.cfg.OnGone()
 		return &api.StreamStateResponse{
-			Reply: api.Reply{Type: api.TypeStreamState}, Store: s.Name(), StreamState: v.State, Changed: v.Changed,
+			Type: api.TypeStreamState, Store: s.Name(), StreamState: v.State, Changed: v.Changed,
 		}
 	}, done)
 }
@@ -100,7 +100,7 @@ func (s *reader) StreamState(
 		return nil, api.ErrStreamNotFound.With("stream %s has neither events nor metadata; check the name", stream)
 	}
 	return &api.StreamStateResponse{
-		Reply: api.Reply{Type: api.TypeStreamState}, Store: s.Name(), StreamState: state, Applied: applied,
+		Type: api.TypeStreamState, Store: s.Name(), StreamState: state, Applied: applied,
 	}, nil
 }
 
@@ -126,7 +126,7 @@ func (s *writer) EraseStream(stream string, r api.EraseRequest, done Done) *api.
 		v := value.(fsm.EraseResult)
 		s.cfg.OnGone()
 		return &api.EraseResponse{
-			Reply: api.Reply{Type: api.TypeErase}, Store: s.Name(), Erasure: v.Erasure, Changed: v.Changed,
+			Type: api.TypeErase, Store: s.Name(), Erasure: v.Erasure, Changed: v.Changed,
 		}
 	}, done)
 }
@@ -142,7 +142,7 @@ func (s *writer) AckErased(name string, r api.ErasedAckRequest, done Done) *api.
 			"give up_to the number of one that read.erased lists, or 0", s.Name(), s.spec.Incarnation, last), done)
 	}
 	return s.Change(&fsm.ErasedAck{Name: name, UpTo: r.UpTo}, func(upTo any) any {
-		return &api.ErasedAckResponse{Reply: api.Reply{Type: api.TypeErasedAck}, Store: s.Name(), UpTo: upTo.(uint64)}
+		return &api.ErasedAckResponse{Type: api.TypeErasedAck, Store: s.Name(), UpTo: upTo.(uint64)}
 	}, done)
 }
 

@@ -19,7 +19,7 @@ func (s *writer) ReportView(name string, r api.ViewRequest, done Done) *api.Erro
 	}, func(lag any) any {
 		owed, _ := s.Machine.Owed(name, 0) // the report is committed even if this read fails
 		return &api.ViewResponse{
-			Reply: api.Reply{Type: api.TypeView}, Store: s.Name(), View: name,
+			Type: api.TypeView, Store: s.Name(), View: name,
 			Lag: lag.(uint64), Erasures: owed.Follower.State,
 		}
 	}, done)

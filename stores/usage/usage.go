@@ -94,7 +94,7 @@ func (q *Query) selects(store string) bool {
 
 // Page answers the query.
 func (q *Query) Page(c Cluster) *api.UsageResponse {
-	res := &api.UsageResponse{Reply: api.Reply{Type: api.TypeUsage}}
+	res := &api.UsageResponse{Type: api.TypeUsage}
 	var best []candidate // up to two pages, after which the worse half is dropped
 	cut := false         // a store that follows the page was left out
 	trim := func() {

@@ -571,7 +571,7 @@ func TestARestoreIsRepeatable(t *testing.T) {
 	}
 	must(s.Client.SetCluster(s.ctx, api.ClusterSetRequest{Thresholds: map[string]float64{api.AlertBackup: 7}}))
 	must(s.Client.ReportFollower(s.ctx, "view",
-		api.FollowerReport{FollowerSpec: api.FollowerSpec{Stores: "*", View: true, Dropped: true}}))
+		api.FollowerReport{Stores: "*", View: true, Dropped: true}))
 	must(s.Client.EraseStore(s.ctx, "erased", api.StoreEraseRequest{}))
 	must(s.Client.AckStoreErased(s.ctx, "erased", api.StoreErasedAckRequest{Follower: "view", Incarnation: 1}))
 	check(s.start().Once(s.ctx))

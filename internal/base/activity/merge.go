@@ -11,7 +11,7 @@ import (
 // Merge combines the reports of all nodes into one reply. A nil report stands for a node that did not answer.
 // The reply lists only the stores for which sees returns true.
 func Merge(reports []*api.ActivityResponse, sees func(store string) bool) *api.ActivityResponse {
-	res := &api.ActivityResponse{Reply: api.Reply{Type: api.TypeActivity}, StepSeconds: int64(Step.Seconds())}
+	res := &api.ActivityResponse{Type: api.TypeActivity, StepSeconds: int64(Step.Seconds())}
 	steps := map[int64]api.Activity{}
 	var stores []api.StoreActivity
 	for _, r := range reports {

@@ -28,7 +28,7 @@ func LeaderOf(s Led) api.StoreLeader {
 
 // Leaders counts the stores that each node leads.
 func (d *Directory) Leaders(stores []api.StoreLeader) *api.LeadersResponse {
-	res := &api.LeadersResponse{Reply: api.Reply{Type: api.TypeLeaders}, Stores: stores, Nodes: []api.NodeLeads{}}
+	res := &api.LeadersResponse{Type: api.TypeLeaders, Stores: stores, Nodes: []api.NodeLeads{}}
 	leads := map[string]int{}
 	for _, s := range stores {
 		if s.Leader != "" {

@@ -59,7 +59,7 @@ func TestAShellReadsTheCommandAsMeant(t *testing.T) {
 	if _, err := exec.LookPath("bash"); err != nil {
 		t.Skip("NOT RUN: it needs bash")
 	}
-	v := &visit{console: &console{Config: Config{Prefix: "acme"}}}
+	v := &visit{console: &console{Prefix: "acme"}}
 	line := strings.Join(v.Command("read", append([]string{"-store"}, awkward...)...).With("tag", "-x y").Parts(), " ")
 	out, err := exec.Command("bash", "-c", `quorate() { printf '%s|' "$@"; }; `+visible(line)).Output()
 	if want := "read|--prefix|acme|--tag=-x y|--|-store|" + strings.Join(awkward, "|") + "|"; string(out) != want {

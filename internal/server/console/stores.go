@@ -104,7 +104,7 @@ func (d *storesData) list(v *visit, r api.UsageRequest) error {
 	}
 	part, _, _ := strings.Cut(strings.Trim(v.Param("q"), " *"), "*")
 	list, err := v.client.StoresPage(v.ctx, api.ConfigListRequest{
-		ReadOptions: api.ReadOptions{Consistency: api.Local}, Contains: part, After: r.After, Limit: pageSize,
+		Consistency: api.Local, Contains: part, After: r.After, Limit: pageSize,
 	})
 	if err != nil {
 		return err

@@ -34,7 +34,7 @@ func (g *guard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		g.next.ServeHTTP(w, r)
 	case r.URL.Path == "/readyz": // load balancers and container supervisors have no token
 		answerReady(w, &api.HealthResponse{
-			Reply: api.Reply{Type: api.TypeHealth}, Node: g.source.Name(), Ready: readiness(g.source, r).Ready,
+			Type: api.TypeHealth, Node: g.source.Name(), Ready: readiness(g.source, r).Ready,
 		})
 	case name != "":
 		http.Error(w, "user "+name+" may not see this: it needs the role "+string(need), http.StatusForbidden)

@@ -63,7 +63,7 @@ func TestMoves(t *testing.T) {
 		t.Errorf("%d moves are kept, the last is %+v", len(l.moves), l.moves[len(l.moves)-1])
 	}
 	before := l.changed()
-	refused := &api.LeadersResponse{Reply: api.Reply{Error: api.ErrNotReady.With("wait")}}
+	refused := &api.LeadersResponse{Error: api.ErrNotReady.With("wait")}
 	for range 2 {
 		if l.update(refused) == nil {
 			t.Error("a refusal is no error")

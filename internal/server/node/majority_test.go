@@ -93,7 +93,7 @@ func TestADiskThatStoresDependOn(t *testing.T) {
 	}
 	c.kill(2)
 	c.awaitStranded(ended...)
-	local := api.InfoRequest{ReadOptions: api.ReadOptions{Consistency: api.Local}}
+	local := api.InfoRequest{Consistency: api.Local}
 	if raw, _ := api.Marshal(local); strings.Contains(ask(t, c.conn(0), "es.pair.read.info", string(raw)),
 		`"asleep":true`) {
 		t.Error("read.info calls a store asleep that cannot wake")

@@ -72,16 +72,14 @@ func (c *cluster) up() {
 		if c.nodes[i] != nil {
 			continue
 		}
-		wg.Add(1)
-		go func() { // ends when the node serves or ctx is done
-			defer wg.Done()
+		wg.Go(func() { // ends when the node serves or ctx is done
 			n, err := node.Start(ctx, c.cfgs[i])
 			if err != nil {
 				c.t.Errorf("start %s: %v", c.cfgs[i].Name, err)
 				return
 			}
 			c.nodes[i] = n
-		}()
+		})
 	}
 	wg.Wait()
 	for _, n := range c.nodes {
@@ -221,9 +219,7 @@ func TestLinearizable(t *testing.T) {
 	for w := range workers {
 		st := c.client(w).Store("orders")
 		random := rand.New(rand.NewPCG(7, uint64(w)))
-		wg.Add(1)
-		go func() { // ends when work is done
-			defer wg.Done()
+		wg.Go(func() { // ends when work is done
 			for work.Err() == nil {
 				op := operation{stream: fmt.Sprintf("s-%d", random.IntN(streams)), read: random.IntN(3) == 0}
 				call := time.Since(began).Nanoseconds()
@@ -245,7 +241,7 @@ func TestLinearizable(t *testing.T) {
 				done++
 				mu.Unlock()
 			}
-		}()
+		})
 	}
 	more := func(n int) {
 		t.Helper()
@@ -365,9 +361,7 @@ func TestStoresComeAndGo(t *testing.T) {
 	var wg sync.WaitGroup
 	for w := range 3 {
 		cl := c.client(w)
-		wg.Add(1)
-		go func() { // ends after its rounds
-			defer wg.Done()
+		wg.Go(func() { // ends after its rounds
 			name := fmt.Sprintf("tenant-%d", w)
 			for round := range 4 {
 				put, err := cl.CreateStore(ctx, name, api.ConfigPutRequest{})
@@ -385,7 +379,7 @@ func TestStoresComeAndGo(t *testing.T) {
 					return
 				}
 			}
-		}()
+		})
 	}
 	wg.Wait()
 	for _, n := range c.nodes {

@@ -189,7 +189,7 @@ func (n *Node) closed() (names []string) {
 // records yields the store records after the given name. It holds one page of them at a time.
 func (n *Node) records(after string) iter.Seq[api.StoreRecord] {
 	return func(yield func(api.StoreRecord) bool) {
-		q := api.ConfigListRequest{ReadOptions: api.ReadOptions{Consistency: api.Local}, After: after, Limit: 128}
+		q := api.ConfigListRequest{Consistency: api.Local, After: after, Limit: 128}
 		for more := true; more; {
 			page, err := n.config.Load().List(context.Background(), q, func(string) bool { return true })
 			if err != nil { // a local read never waits, so an error means that the node is stopping
@@ -269,7 +269,7 @@ func (n *Node) Ready() (bool, string) {
 func (n *Node) Leaders(ctx context.Context, r api.LeadersRequest) *api.LeadersResponse {
 	if !n.serving.Load() {
 		return &api.LeadersResponse{
-			Reply:  api.Reply{Type: api.TypeLeaders},
+			Type:   api.TypeLeaders,
 			Stores: []api.StoreLeader{},
 			Nodes:  []api.NodeLeads{},
 		}
@@ -280,7 +280,7 @@ func (n *Node) Leaders(ctx context.Context, r api.LeadersRequest) *api.LeadersRe
 // Alerts returns the alerts that are currently raised.
 func (n *Node) Alerts() *api.AlertsResponse {
 	if !n.serving.Load() {
-		return &api.AlertsResponse{Reply: api.Reply{Type: api.TypeAlerts}, Alerts: []api.Alert{}}
+		return &api.AlertsResponse{Type: api.TypeAlerts, Alerts: []api.Alert{}}
 	}
 	return n.overview.Alerts()
 }

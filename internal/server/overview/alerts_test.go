@@ -86,7 +86,7 @@ func TestAlerts(t *testing.T) {
 		}, sureAfter, "crm of store orders has owed an erasure"},
 		api.AlertFollower: {func(s *Situation) {
 			s.Watched.Followers = []api.Follower{
-				{Name: "crm", FollowerSpec: api.FollowerSpec{Stores: "t-*"}, Seen: noon.Add(-2 * time.Hour)},
+				{Name: "crm", Stores: "t-*", Seen: noon.Add(-2 * time.Hour)},
 				{Name: "running", Seen: noon.Add(time.Hour)},
 			}
 		}, sureAfter, "crm, which follows t-*, has not reported"},

@@ -210,6 +210,6 @@ func (b *balancer) balance(plan bool) *api.BalanceResponse {
 	}
 	moves = append(append([]api.Move{}, moves...), homes[:min(len(homes), mostHomesListed)]...)
 	return &api.BalanceResponse{
-		Reply: api.Reply{Type: api.TypeBalance}, Planned: plan, Moves: moves, Homes: len(homes), Reason: reason,
+		Type: api.TypeBalance, Planned: plan, Moves: moves, Homes: len(homes), Reason: reason,
 	}
 }

@@ -94,7 +94,7 @@ func (s *Situation) Problems() (all []Problem) {
 	add := func(kind, subject string, stores []string, text, run string) *Problem {
 		lasts := time.Duration(s.Limits[kind] * float64(time.Second))
 		all = append(all, Problem{
-			Alert: api.Alert{Kind: kind, Subject: subject, Stores: stores, Text: text, Run: run}, lasts: lasts,
+			Kind: kind, Subject: subject, Stores: stores, Text: text, Run: run, lasts: lasts,
 		})
 		return &all[len(all)-1]
 	}

@@ -166,7 +166,7 @@ func BenchmarkCensus(b *testing.B) {
 	for i := range ids {
 		ids[i] = uint64(i + 1)
 	}
-	kept := &inventory{Holdings: Holdings{Voters: map[string][]uint64{"n1 n2 old": ids}}}
+	kept := &inventory{Voters: map[string][]uint64{"n1 n2 old": ids}}
 	s.census.inventories = map[string]*inventory{"n1": kept, "n2": kept, "n3": {Holdings: Holdings{Joining: ids}}}
 	nodes := []api.NodeInfo{{ServerID: "n1", Up: true}, {ServerID: "n2", Up: true}, {ServerID: "n3", Up: true}}
 	for b.Loop() {

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"iter"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -397,7 +398,7 @@ func (s *Service) Alerts() *api.AlertsResponse {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	res := &api.AlertsResponse{
-		Reply: api.Reply{Type: api.TypeAlerts}, Alerts: cmp.Or(s.private, &s.alarms).Raised, Thresholds: s.limits(),
+		Type: api.TypeAlerts, Alerts: cmp.Or(s.private, &s.alarms).Raised, Thresholds: s.limits(),
 	}
 	if res.Alerts == nil {
 		res.Alerts = []api.Alert{}
@@ -411,11 +412,7 @@ func (s *Service) Alerts() *api.AlertsResponse {
 // limits returns the thresholds in effect.
 func (s *Service) limits() map[string]float64 {
 	limits := make(map[string]float64, len(Thresholds))
-	for kind, value := range Thresholds {
-		limits[kind] = value
-	}
-	for kind, value := range s.cfg.Settings().Thresholds {
-		limits[kind] = value
-	}
+	maps.Copy(limits, Thresholds)
+	maps.Copy(limits, s.cfg.Settings().Thresholds)
 	return limits
 }

@@ -189,7 +189,7 @@ const mostStores = 10000
 
 // Health returns the node's reply to a health request.
 func (s *Situation) Health() *api.HealthResponse {
-	h := &api.HealthResponse{Reply: api.Reply{Type: api.TypeHealth}, Node: s.Self, Ready: true}
+	h := &api.HealthResponse{Type: api.TypeHealth, Node: s.Self, Ready: true}
 	problems := s.Problems()
 	for _, p := range problems {
 		switch status := statuses[p.Kind]; {

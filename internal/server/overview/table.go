@@ -180,7 +180,7 @@ func (t *leadershipTable) get(after *api.Revision) *api.LeadersResponse {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	res := &api.LeadersResponse{
-		Reply:    api.Reply{Type: api.TypeLeaders},
+		Type:     api.TypeLeaders,
 		Stores:   []api.StoreLeader{},
 		Nodes:    []api.NodeLeads{},
 		Revision: t.revision,
@@ -238,7 +238,7 @@ func (t *leadershipTable) wait(ctx context.Context, after *api.Revision) *api.Le
 		case <-changed:
 		case <-ctx.Done():
 			return &api.LeadersResponse{
-				Reply: api.Reply{Type: api.TypeLeaders}, Stores: []api.StoreLeader{},
+				Type: api.TypeLeaders, Stores: []api.StoreLeader{},
 				Nodes: []api.NodeLeads{}, Revision: *after, Changes: true,
 			}
 		}

@@ -27,7 +27,7 @@ func newRoad(t *testing.T, concurrency int) *road {
 
 // come adds one message for each letter of stores. A letter names a store.
 func (r *road) come(stores string) {
-	for _, store := range strings.Split(stores, "") {
+	for store := range strings.SplitSeq(stores, "") {
 		r.add(store, store, r.now)
 	}
 }
@@ -46,7 +46,7 @@ func (r *road) begin(want string) {
 
 // answer ends the oldest request of each store that a letter of stores names.
 func (r *road) answer(stores string, pause time.Duration) {
-	for _, store := range strings.Split(stores, "") {
+	for store := range strings.SplitSeq(stores, "") {
 		r.end(r.running[slices.IndexFunc(r.running, func(q *request[string]) bool { return q.message == store })],
 			pause, r.now)
 	}

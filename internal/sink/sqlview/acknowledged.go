@@ -35,7 +35,7 @@ const warnUnrepaired = "the database was restored from a backup, and the tables 
 // start asks again.
 func (s *session) withdrawErasures(ctx context.Context) {
 	r := api.FollowerReport{Checks: true,
-		FollowerSpec: api.FollowerSpec{Stores: s.Store, View: true, Destination: s.destination}}
+		Stores: s.Store, View: true, Destination: s.destination}
 	known, err := s.Client.ReportFollower(ctx, s.Name, r)
 	if err != nil {
 		return

@@ -131,7 +131,7 @@ func (s *session) writeNotices(ctx context.Context, store string, notices ...api
 	if hidden, err := s.hiddenTables(ctx); err != nil || hidden != s.hidden {
 		return cmp.Or[error](err, errMoved)
 	}
-	if err := s.write(ctx, client.StoreBatch{Store: store, Batch: client.Batch{Events: notices}}); err != nil {
+	if err := s.write(ctx, client.StoreBatch{Store: store, Events: notices}); err != nil {
 		return err
 	}
 	return s.noteErased(ctx)

@@ -46,11 +46,9 @@ func StartLoad(clients []*client.Client, store string, writers int) *Load {
 		w := &writer{stream: fmt.Sprintf("load-%d", i), tried: make(map[string]bool)}
 		l.writers = append(l.writers, w)
 		st := clients[i%len(clients)].Store(store)
-		l.wg.Add(1)
-		go func() { // exits on Stop, or at the first error that a retry does not fix
-			defer l.wg.Done()
+		l.wg.Go(func() { // exits on Stop, or at the first error that a retry does not fix
 			w.err = w.run(ctx, st, &l.acks)
-		}()
+		})
 	}
 	return l
 }

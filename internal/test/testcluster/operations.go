@@ -397,7 +397,7 @@ func (cs *Clients) everything(nc *nats.Conn, name string, position uint64) (all 
 		for next := uint64(0); ; {
 			var res api.ReadResponse
 			err := cs.ask(nc, cs.subjects.Read(cs.store, "all", ""), api.ReadAllRequest{
-				ReadOptions: api.ReadOptions{Consistency: api.Local, MinPosition: position}, After: &next, Limit: 1000,
+				Consistency: api.Local, MinPosition: position, After: &next, Limit: 1000,
 			}, &res)
 			if err != nil {
 				return err

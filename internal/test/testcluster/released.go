@@ -68,8 +68,7 @@ func Released(t testing.TB, commit string) string {
 // git runs git in the working directory and returns what it prints.
 func git(args ...string) (string, error) {
 	out, err := exec.Command("git", args...).Output()
-	var exit *exec.ExitError
-	if errors.As(err, &exit) {
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
 		err = fmt.Errorf("git %s: %s", args[0], bytes.TrimSpace(exit.Stderr))
 	}
 	return strings.TrimSpace(string(out)), err

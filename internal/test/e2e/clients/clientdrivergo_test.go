@@ -51,7 +51,7 @@ type goCommand struct {
 }
 
 func startGoDriver(t *testing.T, c *testcluster.Cluster) *driver {
-	g := &goDriver{driver: &driver{language: language{name: "go"}}, t: t, cluster: c}
+	g := &goDriver{driver: &driver{name: "go"}, t: t, cluster: c}
 	g.in = g
 	t.Cleanup(g.running.Wait)
 	return g.driver
@@ -190,7 +190,7 @@ func (c *goCommand) read(ctx context.Context, store *client.Store) error {
 func (c *goCommand) decide(ctx context.Context, store *client.Store) (d driverDecided, err error) {
 	evolve := func(count int, _ api.Event) (int, error) { return count + 1, nil }
 	decide := func(count int) ([]api.NewEvent, error) {
-		c.report(driverEvent{Event: api.Event{Position: uint64(count)}})
+		c.report(driverEvent{Position: uint64(count)})
 		if c.hold(ctx); count >= c.Most {
 			return nil, nil
 		}

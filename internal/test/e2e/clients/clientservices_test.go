@@ -3,6 +3,7 @@ package clients
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -99,9 +100,7 @@ func (c *driverCall) decided(t *testing.T) (d driverDecided) {
 
 func (s *service) decide(op, stream string, more obj) *driverCall {
 	fields := obj{"store": s.name, "stream": stream, "most": 1 << 20}
-	for key, value := range more {
-		fields[key] = value
-	}
+	maps.Copy(fields, more)
 	return s.q.start(op, fields)
 }
 

@@ -276,9 +276,7 @@ func TestBoundaryHolds(t *testing.T) {
 		done := make(chan struct{})
 		var moves sync.WaitGroup
 		var moved atomic.Int64
-		moves.Add(1)
-		go func() { // exits when done is closed
-			defer moves.Done()
+		moves.Go(func() { // exits when done is closed
 			for i := 0; ; i++ {
 				select {
 				case <-done:
@@ -296,15 +294,13 @@ func TestBoundaryHolds(t *testing.T) {
 					moved.Add(1)
 				}
 			}
-		}()
+		})
 		var written, refused atomic.Int64
 		var wg sync.WaitGroup
 		for r := range racers {
 			nc := c.Nodes[r%3].Connect()
 			rnd := rand.New(rand.NewPCG(7, uint64(r)))
-			wg.Add(1)
-			go func() { // exits after its rounds
-				defer wg.Done()
+			wg.Go(func() { // exits after its rounds
 				// Keep running until the leader has moved often enough.
 				for round := 0; round < rounds || moved.Load() < enough && round < 100*rounds; round++ {
 					tag, limit, typ := fmt.Sprintf("name:%d", rnd.IntN(names)), 1, "Registered"
@@ -334,7 +330,7 @@ func TestBoundaryHolds(t *testing.T) {
 						}
 					}
 				}
-			}()
+			})
 		}
 		wg.Wait()
 		close(done)

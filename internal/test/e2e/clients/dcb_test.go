@@ -225,8 +225,7 @@ func TestDCBRaces(t *testing.T) {
 					} else {
 						refused = append(refused, err)
 					}
-					var e *api.Error
-					if errors.As(err, &e) {
+					if _, ok := errors.AsType[*api.Error](err); ok {
 						t.Errorf("racer %d: %v", r, err)
 					}
 				})

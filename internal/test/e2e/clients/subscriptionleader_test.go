@@ -161,7 +161,7 @@ func pauseLeader(t *testing.T, c *testcluster.Cluster, store string) (answered i
 		}
 	}
 	old.Signal(syscall.SIGCONT)
-	for came := 0; came < fetches; came++ {
+	for range fetches {
 		select {
 		case m := <-answers:
 			// No responders: the server routed the request to a node whose route it has just found to be broken.

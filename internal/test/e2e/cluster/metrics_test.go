@@ -55,7 +55,7 @@ func TestMetrics(t *testing.T) {
 		if err != nil || len(problems) > 0 {
 			t.Errorf("%+v, %v", problems, err)
 		}
-		for _, name := range strings.Fields(`quorate_ready quorate_stores quorate_store_leads quorate_store_has_leader quorate_store_term quorate_store_elections_total quorate_store_last_position
+		for name := range strings.FieldsSeq(`quorate_ready quorate_stores quorate_store_leads quorate_store_has_leader quorate_store_term quorate_store_elections_total quorate_store_last_position
 		quorate_store_disk_bytes quorate_store_scavenged_events_total quorate_store_given_back_bytes_total quorate_member_up quorate_log_total quorate_transport_total
 		quorate_build_info quorate_log_syncs_total quorate_log_writes_total quorate_log_entries_total quorate_log_written_bytes_total
 		quorate_transport_sent_frames_total quorate_transport_writes_total quorate_transport_sent_bytes_total quorate_transport_received_frames_total quorate_transport_received_bytes_total

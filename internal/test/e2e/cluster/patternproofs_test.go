@@ -156,15 +156,15 @@ func TestARebuildCountsForTheUserOfTheView(t *testing.T) {
 		wide, narrow := userOf("wide", "t-*"), userOf("narrow", "t-0")
 		report := func(cl *client.Client, view string, rebuilt bool) {
 			s.Must(cl.ReportFollower(e2e.Patiently(t), view, api.FollowerReport{
-				FollowerSpec: api.FollowerSpec{Stores: "t-*", View: true, Erasures: true, Destination: "db at host:1"},
-				Rebuilt:      rebuilt,
+				Stores: "t-*", View: true, Erasures: true, Destination: "db at host:1",
+				Rebuilt: rebuilt,
 			}))
 		}
 		report(s.Cl, "first", true)
 		report(wide, "first", false)
 		report(narrow, "later", false)
 		s.Must(s.Cl.ReportFollower(e2e.Patiently(t), "later", api.FollowerReport{
-			FollowerSpec: api.FollowerSpec{Stores: "t-*", View: true, Destination: "db at tunnel:1"}, Rebuilt: true,
+			Stores: "t-*", View: true, Destination: "db at tunnel:1", Rebuilt: true,
 		}))
 		s.Create("t-new", api.StoreOptions{})
 		var got []string
@@ -218,7 +218,7 @@ func TestARestoreByAStoresAdminKeepsItsFollowers(t *testing.T) {
 		s.Create("t-0", api.StoreOptions{})
 		worker := client.New(g.Nodes[0].Connect(g.AddUser("worker", e2e.GrantOf(api.Writer, "t-*")).Login()))
 		s.Must(worker.ReportFollower(e2e.Patiently(t), "people",
-			api.FollowerReport{FollowerSpec: api.FollowerSpec{Stores: "t-*", View: true, Erasures: true}}))
+			api.FollowerReport{Stores: "t-*", View: true, Erasures: true}))
 		s.Prints("backup t-0 "+backup+tenant, 0)
 		s.Prints("auth grant worker --role writer --store t-1 --only"+boss, 0)
 		s.Must(s.Cl.DeleteStore(e2e.Patiently(t), "t-0", api.ConfigDeleteRequest{}))
@@ -256,7 +256,7 @@ func TestAViewKeepsTheStoresThatItHasRead(t *testing.T) {
 		}
 		report := func(cl *client.Client, view, destination string, rebuilt bool) string {
 			res, err := cl.ReportFollower(e2e.Patiently(t), view, api.FollowerReport{Rebuilt: rebuilt,
-				FollowerSpec: api.FollowerSpec{Stores: "t-*", View: true, Destination: destination}})
+				Stores: "t-*", View: true, Destination: destination})
 			s.Must(res, err)
 			return res.ID
 		}
@@ -290,7 +290,7 @@ func TestAViewKeepsItsStoresUnderANarrowerUser(t *testing.T) {
 		report := func(user, stores string) string {
 			cl := client.New(g.Nodes[0].Connect(g.AddUser(user, e2e.GrantOf(api.Writer, stores)).Login()))
 			res, err := cl.ReportFollower(e2e.Patiently(t), "people", api.FollowerReport{
-				FollowerSpec: api.FollowerSpec{Stores: "t-*", View: true, Erasures: true, Destination: "db"},
+				Stores: "t-*", View: true, Erasures: true, Destination: "db",
 			})
 			s.Must(res, err)
 			return res.ID
@@ -310,7 +310,7 @@ func TestAnotherClusterLearnsOfAViewFromTheBackup(t *testing.T) {
 		s, backup := newSleepers(t, testcluster.Start(t, 1)), filepath.Join(t.TempDir(), "backup")
 		s.Create("t-0", api.StoreOptions{})
 		s.Must(s.Cl.ReportFollower(e2e.Patiently(t), "people",
-			api.FollowerReport{FollowerSpec: api.FollowerSpec{Stores: "t-*", View: true, Erasures: true}}))
+			api.FollowerReport{Stores: "t-*", View: true, Erasures: true}))
 		s.Prints("backup t-0 "+backup, 0)
 		other := newSleepers(t, testcluster.Start(t, 1))
 		other.Prints("restore t-0 "+backup, 0)
@@ -371,7 +371,7 @@ func TestARestoreAfterFollowersHaveChanged(t *testing.T) {
 		s.CreateMany("t", 2, api.StoreOptions{})
 		l.ack(l.gets("t-0/1", "t-1/1")...)
 		s.Must(s.Cl.ReportFollower(e2e.Patiently(t), "people",
-			api.FollowerReport{FollowerSpec: api.FollowerSpec{Stores: "t-*", View: true}}))
+			api.FollowerReport{Stores: "t-*", View: true}))
 		s.Must(s.Cl.Store("t-0").ReportView(e2e.Patiently(t), "people", api.ViewRequest{}))
 		s.Prints("backup t-0 "+backup, 0)
 		remove := func() { s.Must(s.Cl.DeleteStore(e2e.Patiently(t), "t-0", api.ConfigDeleteRequest{})) }
@@ -399,7 +399,7 @@ func TestARestoreKeepsAViewThatHasLostItsRole(t *testing.T) {
 		s.Create("t-0", api.StoreOptions{})
 		worker := client.New(g.Nodes[0].Connect(g.AddUser("worker", e2e.GrantOf(api.Writer, "t-*")).Login()))
 		s.Must(worker.ReportFollower(e2e.Patiently(t), "people", api.FollowerReport{
-			FollowerSpec: api.FollowerSpec{Stores: "t-*", View: true, Erasures: true, Dropped: true},
+			Stores: "t-*", View: true, Erasures: true, Dropped: true,
 		}))
 		s.Must(worker.Store("t-0").ReportView(e2e.Patiently(t), "people", api.ViewRequest{}))
 		s.Prints("backup t-0 "+backup+boss, 0)

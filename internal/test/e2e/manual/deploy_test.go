@@ -58,7 +58,7 @@ func TestDeployNamesWhatExists(t *testing.T) {
 		t.Fatalf("somebody without a role lists users: %v", err)
 	}
 	var exists []string
-	for _, line := range strings.Split(string(e2e.Scrape(t, c.Nodes[0])), "\n") {
+	for line := range strings.SplitSeq(string(e2e.Scrape(t, c.Nodes[0])), "\n") {
 		if name := metricName.FindString(line); name != "" && !strings.HasPrefix(line, "#") &&
 			!slices.Contains(exists, name) {
 			exists = append(exists, name)
@@ -198,7 +198,7 @@ func TestAlertsSayWhatToDo(t *testing.T) {
 	t.Parallel()
 	rules, tests := string(deployed(t, "prometheus/rules.yaml")), string(deployed(t, "prometheus/rules_test.yaml"))
 	var headings []string
-	for _, line := range strings.Split(string(deployed(t, "../docs/metrics.md")), "\n") {
+	for line := range strings.SplitSeq(string(deployed(t, "../docs/metrics.md")), "\n") {
 		if title, ok := strings.CutPrefix(line, "## "); ok {
 			headings = append(headings, strings.ReplaceAll(strings.ToLower(strings.Trim(title, "?")), " ", "-"))
 		}

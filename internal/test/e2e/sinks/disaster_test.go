@@ -269,7 +269,7 @@ func consume(t *testing.T, cl *client.Client, stores ...string) {
 	t.Helper()
 	for ctx := e2e.Patiently(t); len(stores) > 0; {
 		res, err := cl.Fetch(ctx, "mail", api.FetchRequest{Stores: "shop-*",
-			SubscriptionFetchRequest: api.SubscriptionFetchRequest{WaitMS: 1000}})
+			WaitMS: 1000})
 		if err != nil {
 			t.Fatal(err)
 		}

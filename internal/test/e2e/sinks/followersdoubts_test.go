@@ -164,12 +164,12 @@ func aDefaultNameThatIsTaken(s *feedShop) {
 	a := s.tenant("a", "x A 1")
 	s.ok(a.store.Subscription("webhook").Create(s.Context(), api.SubscriptionConfig{Description: "webhooks to b"}))
 	s.ok(s.cl.ReportFollower(s.Context(), "webhook",
-		api.FollowerReport{FollowerSpec: api.FollowerSpec{Stores: s.all().name}}))
+		api.FollowerReport{Stores: s.all().name}))
 	s.all().webhooks(url, "--erasures").Ends(1, "serves another address")
 
 	a.eraseStore(api.StoreEraseRequest{})
 	s.ok(s.cl.ReportFollower(s.Context(), "webhook",
-		api.FollowerReport{FollowerSpec: api.FollowerSpec{Stores: s.all().name}, Description: "webhooks to b"}))
+		api.FollowerReport{Stores: s.all().name, Description: "webhooks to b"}))
 	s.all().webhooks(url, "--erasures").Ends(1, "serves another address")
 }
 
@@ -188,12 +188,12 @@ func eachNewConfigApplies(s *feedShop) {
 func aNamesakeOfOneStoreProvesNothing(s *feedShop) {
 	a := s.tenant("a", "x A 1")
 	s.ok(s.cl.ReportFollower(s.Context(), s.name, api.FollowerReport{
-		FollowerSpec: api.FollowerSpec{Stores: s.all().name, View: true, Erasures: true, Dropped: true},
+		Stores: s.all().name, View: true, Erasures: true, Dropped: true,
 	}))
 	a.erase("x")
 	err := a.store.Report(s.Context(), s.name, client.Report{
-		Checkpoint: client.Checkpoint{Incarnation: 1, Position: 1},
-		Erased:     client.ErasureMark{Incarnation: 1, Number: 1},
+		Incarnation: 1, Position: 1,
+		Erased: client.ErasureMark{Incarnation: 1, Number: 1},
 	})
 	if !errors.Is(err, api.ErrSubscriptionExists) {
 		s.Errorf("its report: %v", err)
@@ -211,7 +211,7 @@ func aNamesakeOfOneStoreProvesNothing(s *feedShop) {
 func aDeletedStoreInBetweenOvertakes(s *feedShop) {
 	fetch := func() []api.FetchedEvent {
 		res, err := s.cl.Fetch(s.Context(), s.name, api.FetchRequest{
-			Stores: s.all().name, SubscriptionFetchRequest: api.SubscriptionFetchRequest{Erasures: true, WaitMS: 500},
+			Stores: s.all().name, Erasures: true, WaitMS: 500,
 		})
 		s.must(err)
 		for _, e := range res.Events {
@@ -245,7 +245,7 @@ func (s *feedShop) consumes(stores string, want ...string) {
 	var got []string
 	testcluster.Eventually(s.T, "the consumer gets "+strings.Join(want, ", "), func() error {
 		res, err := s.cl.Fetch(s.Context(), s.name, api.FetchRequest{
-			Stores: stores, SubscriptionFetchRequest: api.SubscriptionFetchRequest{Erasures: true, WaitMS: 500},
+			Stores: stores, Erasures: true, WaitMS: 500,
 			Config: &api.SubscriptionConfig{AckWaitMS: 1000},
 		})
 		for i := 0; err == nil && i < len(res.Events); i++ {

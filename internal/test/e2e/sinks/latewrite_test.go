@@ -76,7 +76,7 @@ func TestLateWriteOfADeadProcess(t *testing.T) {
 				s, b := newFeedShop(t, c, name), new(broker)
 				a := s.tenant("a", "x A 1")
 				s.ok(s.cl.ReportFollower(s.Context(), "late", api.FollowerReport{
-					FollowerSpec: api.FollowerSpec{Stores: s.all().name, View: true}, Process: 2,
+					Stores: s.all().name, View: true, Process: 2,
 				}))
 				b.removed = func() { b.events++ }
 				b.run(s, b.write)

@@ -54,7 +54,7 @@ func TestViewsOfAPattern(t *testing.T) {
 func aNewViewWarnsOfATakenName(s *viewShop) {
 	one := s.tenant(1)
 	one.add("a A 1")
-	s.must(one.store.Report(s.Context(), "twice", client.Report{Checkpoint: client.Checkpoint{Position: 1}}))
+	s.must(one.store.Report(s.Context(), "twice", client.Report{Position: 1}))
 	s.tenants().view("run", s.file("twice", sumsSQL)).Says("already has a view of this name")
 }
 
