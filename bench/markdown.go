@@ -241,7 +241,11 @@ func leftOutOf(rows []*result) (lines []string) {
 		}
 	}
 	for _, key := range slices.Sorted(maps.Keys(about)) {
-		if names := about[key]; len(names) < len(rows) {
+		switch names := about[key]; {
+		case len(names) == len(rows):
+		case len(names) > 2:
+			key = names[0] + " and similar rows: " + key
+		default:
 			key = strings.Join(names, " and ") + ": " + key
 		}
 		lines = append(lines, key)
