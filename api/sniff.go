@@ -109,7 +109,8 @@ func plainText(raw []byte) (text []byte, ok bool) {
 
 // flawOf describes why text is not one JSON value. It returns "" if text is valid.
 func flawOf(text []byte) string {
-	err := jsonv2.Unmarshal(text, new(jsontext.Value), jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
+	err := jsonv2.Unmarshal(text, new(jsontext.Value),
+		jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
 	if broken, ok := errors.AsType[*jsontext.SyntacticError](err); ok {
 		if len(bytes.TrimSpace(text)) == 0 {
 			return "it is empty"

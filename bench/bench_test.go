@@ -189,7 +189,8 @@ func TestTables(t *testing.T) {
 		"\n"); got != "*one* and *two*: JetStream, sync always is left out: here.\netcd is left out: everywhere." {
 		t.Errorf("left out: %s", got)
 	}
-	if got := leftOutOf(append(both, newResult("t", "four", "s"))); !strings.HasPrefix(got[1], "*one* and similar rows") {
+	four := append(both, newResult("t", "four", "s"))
+	if got := leftOutOf(four); !strings.HasPrefix(got[1], "*one* and similar rows") {
 		t.Errorf("left out of many rows: %q", got)
 	}
 	if lines := sample().verdicts(); lines[len(lines)-1] != "2 of 3 goals met" {

@@ -3,6 +3,7 @@ package schema
 import (
 	"crypto/sha256"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"fmt"
 	"slices"
 	"strconv"
@@ -137,9 +138,8 @@ func (d *decoder) string() string {
 		return d.text[start+1 : d.at-1]
 	}
 	d.meter.charge(3*workPerValue + 15*(d.at-start))
-	var s string
-	json.Unmarshal([]byte(d.text[start:d.at]), &s) // the text is valid
-	return s
+	s, _ := jsontext.AppendUnquote(nil, d.text[start:d.at]) // the text is valid; half a surrogate pair becomes U+FFFD
+	return string(s)
 }
 
 func (d *decoder) number() (value, *flaw) {

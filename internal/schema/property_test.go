@@ -316,3 +316,10 @@ func FuzzPatternsAgreeWithGo(f *testing.F) {
 		}
 	})
 }
+
+func TestHalfASurrogatePair(t *testing.T) {
+	f := mustCompile(t, fileOf(`{"const":"a\ufffdb\ufffd\n\ufffd"}`))
+	if got := verdict(f, "E", `"a\ud83db\ude00\n\ud83d"`); got != "" {
+		t.Error(got)
+	}
+}

@@ -116,7 +116,8 @@ func describeValue(value any) string {
 			}
 		}
 		if v.State.MaxAge+v.State.MaxCount > 0 || v.State.Custom != nil {
-			out += fmt.Sprintf(", age %d, count %d, custom %s", v.State.MaxAge, v.State.MaxCount, []byte(v.State.Custom))
+			out += fmt.Sprintf(", age %d, count %d, custom %s", v.State.MaxAge, v.State.MaxCount,
+				[]byte(v.State.Custom))
 		}
 		return out
 	case SnapshotResult:

@@ -190,12 +190,13 @@ var outside = map[string][]string{
 	"github.com/johannesboyne/gofakes3":        {"internal/test/testbucket"},
 	"github.com/jackc/pgx/v5":                  {"internal/sink/sqlview"},
 	"github.com/alecthomas/kong":               {"internal/cli"},
-	"github.com/nats-io/nkeys":                 {"internal/cli", "natsbus", "natsbus/server", "quoratetest", e2eModule},
-	"github.com/nats-io/jwt/v2":                {"internal/cli", "natsbus/server", e2eModule},
-	"github.com/go-jose/go-jose/v4":            {"internal/base/signing"},
-	"github.com/golang-jwt/jwt/v5":             nil, // tests only
-	"github.com/getkin/kin-openapi":            nil, // tests only
-	"github.com/cloudevents/sdk-go":            nil, // tests only
+	"github.com/nats-io/nkeys": {"internal/cli", "internal/base/signing", "natsbus/server", "quoratetest",
+		e2eModule},
+	"github.com/nats-io/jwt/v2":     {"internal/cli", "natsbus/server", e2eModule},
+	"github.com/go-jose/go-jose/v4": {"internal/base/signing"},
+	"github.com/golang-jwt/jwt/v5":  nil, // tests only
+	"github.com/getkin/kin-openapi": nil, // tests only
+	"github.com/cloudevents/sdk-go": nil, // tests only
 }
 
 // TestArrows enforces the layering: each package may import only what the tables above allow.
