@@ -1,7 +1,6 @@
 package httpapi
 
 import (
-	"errors"
 	"io"
 	"net"
 	"net/http"
@@ -12,9 +11,7 @@ import (
 	"github.com/quorate/quorate/internal/base/nodetls"
 )
 
-// counted is a client's connection, beneath net/http, with what the server must know of its present request. It fails
-// once a request has too many header lines. net/http bounds only their bytes, and 16 KiB of short headers take 500 KB
-// while the client withholds the last one.
+// counted is a client's connection, beneath net/http, with what the server must know of its present request.
 type counted struct {
 	net.Conn
 	lines atomic.Int32 // of the present request; negative once its headers have ended
@@ -27,8 +24,6 @@ type counted struct {
 	matched int          // how much of transferEncoding begins the present line; -1 if it begins otherwise
 	text    bool         // the present line is not empty
 }
-
-var errHeaderLines = errors.New("too many header lines")
 
 // expectRequest is called before a request's first byte is read.
 func (c *counted) expectRequest() {
@@ -43,9 +38,6 @@ const transferEncoding = "transfer-encoding:"
 func (c *counted) endHeaders() { c.lines.Store(-1) }
 
 func (c *counted) Read(p []byte) (int, error) {
-	if c.lines.Load() > maxHeaders+1 {
-		return 0, errHeaderLines
-	}
 	n, err := c.Conn.Read(p)
 	c.unread.Add(int64(-n))
 	for i := 0; i < n && c.lines.Load() >= 0; i++ {

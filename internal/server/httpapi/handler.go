@@ -57,13 +57,6 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // serve replies, unless it returns an error.
 func (s *Server) serve(x *exchange, w http.ResponseWriter, r *http.Request) (err *api.Error) {
-	lines := len(r.Trailer)
-	for _, values := range r.Header {
-		lines += len(values)
-	}
-	if lines > maxHeaders {
-		return api.ErrBadRequest.With("the request has %d headers; at most %d are allowed", lines, maxHeaders)
-	}
 	if n := strings.Count(r.URL.RawQuery, "&") + 1; n > maxParameters {
 		return api.ErrBadRequest.With("the URL has %d parameters; at most %d are allowed; use POST", n, maxParameters)
 	}

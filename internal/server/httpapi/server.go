@@ -22,7 +22,7 @@ import (
 // Limits of the listener. docs/reference/limits.md lists them.
 const (
 	maxHeaderBytes = 16 << 10
-	maxHeaders     = 200 // each takes far more memory than its bytes
+	maxHeaders     = 200 // 16 KiB of short ones would take 500 KB
 	maxParameters  = 600 // they are parsed before the request is admitted
 
 	headerTime  = 10 * time.Second
@@ -119,8 +119,9 @@ func Serve(l net.Listener, cfg Config) *Server {
 	s.fit()
 	s.http = &http.Server{
 		Handler: s, DisableGeneralOptionsHandler: true, ReadHeaderTimeout: headerTime,
-		ReadTimeout: requestTime, IdleTimeout: idleTime, MaxHeaderBytes: maxHeaderBytes,
-		ErrorLog: slog.NewLogLogger(cfg.Logger.Handler(), slog.LevelWarn), ConnState: s.connections.track,
+		ReadTimeout: requestTime, IdleTimeout: idleTime, ConnState: s.connections.track,
+		MaxHeaderBytes: maxHeaderBytes, MaxHeaderValueCount: maxHeaders,
+		ErrorLog: slog.NewLogLogger(cfg.Logger.Handler(), slog.LevelWarn),
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
 			return nodetls.WithConn(context.WithValue(ctx, countedKey{}, c), c.(*counted).Conn)
 		},

@@ -367,8 +367,8 @@ func TestHeaderLinesAreCountedAsTheyArrive(t *testing.T) {
 	conn := m.send("POST /v1/s.read.all", fmt.Sprintf("Content-Length: %d\r\n\r\n%s", len(body), body))
 	must(0, (<-m.asked).Respond([]byte("{}")))
 	m.gets(conn, http.StatusOK)
-	fmt.Fprint(conn, "\n\n\nGET /v1/s.read.all HTTP/1.1\r\n"+strings.Repeat("a:\r\n", maxHeaders+1))
-	m.gets(conn, http.StatusBadRequest)
+	fmt.Fprint(conn, "\n\n\nGET /v1/s.read.all HTTP/1.1\r\n"+strings.Repeat("a:\r\n", maxHeaders+2))
+	m.gets(conn, http.StatusRequestHeaderFieldsTooLarge)
 }
 
 // TestClientThatHasFinishedSending shuts down its side of the connection, as nc -N does.
