@@ -97,8 +97,11 @@ func (w *userWrite) decode(r *request) (err *api.Error) {
 			return err
 		}
 	}
-	if w.put.Keys, err = publicKeys(w.put.Keys); err != nil {
-		return err
+	for _, key := range w.put.Keys {
+		if !signing.IsUserKey(key) && !signing.IsAccountKey(key) {
+			return api.ErrBadRequest.With("%.80q is not the public Ed25519 key of a NATS user or account; "+
+				"such a key begins with U or A, and the secret one never leaves its owner", key)
+		}
 	}
 	if err := w.put.Check(); err != nil || w.put.Signer == nil {
 		return err
@@ -109,23 +112,6 @@ func (w *userWrite) decode(r *request) (err *api.Error) {
 		}
 	}
 	return nil
-}
-
-// publicKeys checks a user's keys, and removes their white space. A key that was read from a file ends in a line
-// break, and a record of 0.4.0 may have it both with and without one.
-func publicKeys(typed []string) ([]string, *api.Error) {
-	keys := typed[:0:0] // nil keeps a user's keys, and an empty list removes them
-	for _, text := range typed {
-		key := strings.Join(strings.Fields(text), "")
-		if !signing.IsUserKey(key) && !signing.IsAccountKey(key) {
-			return nil, api.ErrBadRequest.With("%.80q is not the public Ed25519 key of a NATS user or account; "+
-				"such a key begins with U or A, and the secret one never leaves its owner", text)
-		}
-		if len(keys) > api.MaxUserKeys || !slices.Contains(keys, key) { // too many are refused later, without a search
-			keys = append(keys, key)
-		}
-	}
-	return keys, nil
 }
 
 func (w *userWrite) carryOut(ctx context.Context) (any, *api.Error) {

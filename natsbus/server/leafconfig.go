@@ -1,6 +1,7 @@
 package server
 
 import (
+	"bytes"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -146,7 +147,11 @@ func checkCreds(file string) error {
 	if err != nil {
 		return fmt.Errorf("there is no user's seed in it (%w); %s", err, hint)
 	}
-	pair.Wipe()
+	defer pair.Wipe()
+	seed, _ := pair.Seed() // a pair that was parsed from a seed has one
+	if !bytes.Contains(bytes.ReplaceAll(raw, []byte("\r"), nil), fmt.Appendf(nil, "---\n%s\n---", seed)) {
+		return errors.New("the seed must stand alone between the lines that mark it, without spaces")
+	}
 	return nil
 }
 

@@ -82,6 +82,12 @@ func TestLeafConfig(t *testing.T) {
 		{"no credentials", LeafConfig{Remotes: hub, Creds: []string{written(t, "a.conf", "port: 4222\n")}},
 			"nsc generate creds"},
 		{"no seed", LeafConfig{Remotes: hub, Creds: []string{written(t, "half.creds", half)}}, "seed"},
+		{"a space before the seed", LeafConfig{Remotes: hub, Creds: []string{
+			written(t, "space.creds", strings.Replace(string(whole), "\nSU", "\n SU", 1)),
+		}}, "without spaces"},
+		{"line ends of Windows", LeafConfig{Remotes: hub, Creds: []string{
+			written(t, "windows.creds", strings.ReplaceAll(string(whole), "\n", "\r\n")),
+		}}, ""},
 		{"a file twice", LeafConfig{Remotes: hub, Creds: []string{web, web}}, "twice"},
 		{"a user too few", LeafConfig{Remotes: hub, Creds: []string{web, post}, Users: []string{"shop"}},
 			"one user for each"},

@@ -16,6 +16,7 @@ import (
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/configsvc"
 	"github.com/quorate/quorate/internal/base/nodetls"
+	"github.com/quorate/quorate/internal/base/signing"
 )
 
 // loginWait is how long a client waits while this node does not know who may use the cluster. The server's
@@ -249,7 +250,7 @@ func (l *login) keyOf(c natsd.ClientAuthentication, o *natsd.ClientOpts, users *
 		key = claims.Subject
 	}
 	if key != "" {
-		if signed(key, c.GetNonce(), sig) {
+		if signing.UserHasSigned(key, c.GetNonce(), sig) {
 			return key
 		}
 		return ""
@@ -260,7 +261,7 @@ func (l *login) keyOf(c natsd.ClientAuthentication, o *natsd.ClientOpts, users *
 	l.trying.Lock()
 	defer l.trying.Unlock()
 	for _, key := range l.admins {
-		if signed(key, c.GetNonce(), sig) {
+		if signing.UserHasSigned(key, c.GetNonce(), sig) {
 			return key
 		}
 	}
@@ -268,16 +269,11 @@ func (l *login) keyOf(c natsd.ClientAuthentication, o *natsd.ClientOpts, users *
 		return ""
 	}
 	for key := range users.Keys() {
-		if signed(key, c.GetNonce(), sig) {
+		if signing.UserHasSigned(key, c.GetNonce(), sig) {
 			return key
 		}
 	}
 	return ""
-}
-
-func signed(key string, nonce, sig []byte) bool {
-	pub, err := nkeys.FromPublicKey(key)
-	return err == nil && nkeys.IsValidPublicUserKey(key) && pub.Verify(nonce, sig) == nil
 }
 
 // as returns the nats-server user for one of our users.

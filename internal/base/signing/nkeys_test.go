@@ -27,3 +27,23 @@ func TestKeysOfNATS(t *testing.T) {
 		}
 	}
 }
+
+// Release 0.4.0 stores these spellings, and lets a client log in with them.
+func TestSpellingsOfAKey(t *testing.T) {
+	pair, err := nkeys.CreateUser()
+	if err != nil {
+		t.Fatal(err)
+	}
+	key, _ := pair.PublicKey()
+	sig, _ := pair.Sign([]byte("nonce"))
+	for typed, want := range map[string]bool{
+		key: true, key + "\n": true, key + "\r\n": true, key + "X": true, key[1:]: false, key + "XX": false, "": false,
+	} {
+		if IsUserKey(typed) != want || UserHasSigned(typed, []byte("nonce"), sig) != want {
+			t.Errorf("%q: want %t", typed, want)
+		}
+		if UserHasSigned(typed, []byte("other"), sig) {
+			t.Errorf("%q has signed another nonce", typed)
+		}
+	}
+}

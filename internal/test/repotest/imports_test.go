@@ -81,7 +81,7 @@ var arrows = map[string]struct {
 		"configsvc", "internal/server/cluster", "internal/server/overview", "api", "raftnode", "internal/base/timing",
 		"internal/base/activity", "internal/base/secrets",
 	}, "joins its parts, of which none refers back; raftnode for the type of a leadership"},
-	"natsbus/server": {[]string{"api", "configsvc", "internal/base/nodetls"},
+	"natsbus/server": {[]string{"api", "configsvc", "internal/base/nodetls", "internal/base/signing"},
 		"knows no store; configsvc for the type of users"},
 	"natsbus/worklist": {[]string{"api", "stores/heads"}, "schedules fetches; sends nothing"},
 	"natsbus/peer":     {[]string{"natsbus/server"}, "carries questions, and knows none"},
