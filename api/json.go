@@ -2,6 +2,7 @@ package api
 
 import (
 	"bytes"
+	"crypto/rand"
 	"encoding/base64"
 	"encoding/json"
 	"encoding/json/jsontext"
@@ -59,25 +60,28 @@ func marshal(v any) ([]byte, error) {
 	return marshalAny(v)
 }
 
-// verbatim leaves the strings in raw JSON, such as an event's data, as they are.
-var verbatim = jsonv2.JoinOptions(json.DefaultOptionsV1(), jsontext.EscapeForHTML(false), jsontext.EscapeForJS(false))
-
-// escapeSeparators escapes U+2028 and U+2029 in Go strings. Replicas of all releases must encode a subscription's
-// config alike, and nodes a request whose fingerprint they take.
-var escapeSeparators = jsonv2.WithMarshalers(jsonv2.MarshalToFunc(func(enc *jsontext.Encoder, s string) error {
-	quoted, _ := jsonv2.Marshal(s, verbatim, jsontext.EscapeForJS(true)) // encoding a string cannot fail
-	return enc.WriteValue(quoted)
-}))
-
+// marshalAny escapes the line separators U+2028 and U+2029 in Go's strings, and leaves them in raw JSON, such as an
+// event's data. All releases must encode a value alike, since retries and replicas are compared by their bytes.
 func marshalAny(v any) ([]byte, error) {
-	raw, err := jsonv2.Marshal(v, verbatim)
-	if bytes.Contains(raw, []byte("\u2028")) || bytes.Contains(raw, []byte("\u2029")) { // rare, and slow
-		raw, err = jsonv2.Marshal(v, verbatim, escapeSeparators)
+	raw, err := jsonv2.Marshal(v, plainHTML, jsontext.EscapeForJS(false))
+	if bytes.Contains(raw, []byte("\u2028")) || bytes.Contains(raw, []byte("\u2029")) {
+		raw, err = marshalSeparators(v)
 	}
 	if err != nil {
 		return nil, err
 	}
 	return rewriteTimes(v, raw), nil
+}
+
+var plainHTML = jsonv2.JoinOptions(json.DefaultOptionsV1(), jsontext.EscapeForHTML(false))
+
+// marshalSeparators hides the line separators of raw JSON from the encoder, which escapes either all of them or none.
+func marshalSeparators(v any) ([]byte, error) {
+	mark := "~" + rand.Text()
+	hide := strings.NewReplacer("\u2028", mark+"8", "\u2029", mark+"9")
+	raw, err := jsonv2.Marshal(v, plainHTML, jsonv2.WithMarshalers(jsonv2.MarshalFunc(
+		func(part json.RawMessage) ([]byte, error) { return []byte(hide.Replace(part.String())), nil })))
+	return []byte(strings.NewReplacer(mark+"8", "\u2028", mark+"9", "\u2029").Replace(string(raw))), err
 }
 
 // unmarshal implements Unmarshal. v may keep references into payload.

@@ -80,6 +80,17 @@ func TestMarshalOfLineSeparators(t *testing.T) {
 	if want := `{"type":"<\u2028>","data":` + "{\"<\u2028>\":\"\u2029\\u2029\"}}"; string(got) != want || err != nil {
 		t.Errorf("got %+q, %v, want %+q", got, err, want)
 	}
+	type name string
+	got, err = Marshal(struct {
+		Named  name
+		Quoted string `json:",string"`
+		Keys   map[string]any
+		None   json.RawMessage
+	}{"\u2028", "\u2028", map[string]any{"\u2029": json.RawMessage("\"\u2029\"")}, nil})
+	want := `{"Named":"\u2028","Quoted":"\"\\u2028\"","Keys":{"\u2029":"` + "\u2029" + `"},"None":null}`
+	if string(got) != want || err != nil {
+		t.Errorf("got %+q, %v, want %+q", got, err, want)
+	}
 }
 
 // An error message must not name a field "ReadOptions.consistency", which no request has. The options that
