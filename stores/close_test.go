@@ -113,3 +113,39 @@ func TestReadsOfAStoreThatCloses(t *testing.T) {
 		})
 	}
 }
+
+// The node's configuration waits for a deleted store to close, so that must not wait for minutes of its work.
+func TestADeletedStoreLeavesItsWork(t *testing.T) {
+	const large = 60
+	m, s := openLone(t, Config{})
+	for range large {
+		if err := appendTo(s, "large", "", api.MaxEventData); err != nil {
+			t.Fatal(err)
+		}
+	}
+	readsAll := []api.Condition{{Query: &api.Query{Items: []api.QueryItem{
+		{Types: []string{"T"}, StreamPrefixes: []string{"other"}},
+	}}}}
+	appends := make([]*replica.Append, 20*api.MaxAppends)
+	for i := range appends {
+		appends[i] = &replica.Append{
+			Stream: "small", Expected: api.ExpectAny, Events: []api.NewEvent{{Type: "U"}}, Conditions: readsAll,
+		}
+	}
+	answers, uses := make(chan *api.Error, len(appends)), s.Machine.Uses()
+	if err := s.BeginAll(appends, func(_ int, _ any, err *api.Error) { answers <- err }); err != nil {
+		t.Fatal(err)
+	}
+	storetest.Want(t, "applying has begun", storetest.ComesTrue(t, func() bool { return s.Machine.Uses() > uses }), true)
+	m.Follow(nil, []string{s.Name()})
+	if _, err := s.Machine.Snapshot(); err == nil {
+		t.Error("the replica has not stopped applying")
+	}
+	written := uint64(large)
+	for range appends {
+		if <-answers == nil {
+			written++
+		}
+	}
+	storetest.Want(t, "the last position", s.Machine.LastPosition(), written)
+}

@@ -1,9 +1,5 @@
 package fsm
 
-import (
-	"fmt"
-)
-
 // identify sets a.ids and a.hashes to those of the append's events.
 func (a *applier) identify(c *Append) {
 	a.ids, a.hashes = a.ids[:0], a.hashes[:0]
@@ -105,7 +101,7 @@ func (a *applier) number(h *head, name string) {
 func (a *applier) write(c *Append, i int, h *head, raw []byte) {
 	a.st.position++
 	rec := appendRecord(a.o.room(len(raw)+recordOverhead), a.st.position, h, c.Time, raw)
-	a.o.addEvent(rec, a.hashes[i], a.st.position, a.packs)
+	a.o.addEvent(rec, a.hashes[i], a.st.position, a.upgraded)
 	a.o.unsynced += a.o.tags.add(a.st.position, &c.Events[i])
 	h.push(a.st.position)
 	if a.f.onAppend != nil {
@@ -172,41 +168,4 @@ func (a *applier) head(name string) (*head, error) {
 type staged struct {
 	head
 	was uint64 // the stream's event count before the batch
-}
-
-// lookup returns the event with the identity, or position 0 when there is none. Events with the
-// same hash are read, and compared by identity.
-func (a *applier) lookup(want *identity, hash uint64) (position uint64, rec record, err error) {
-	is := func(p uint64) (more bool, err error) {
-		value, err := a.record(p)
-		if err != nil {
-			return false, err
-		}
-		found, err := decodeRecord(p, value)
-		if err != nil {
-			return false, err
-		}
-		has := found.identity()
-		if has == *want || isAlias(has.id) && has == want.alias() {
-			position, rec = p, found
-			return false, nil
-		}
-		if has.hash() != hash {
-			return false, fmt.Errorf("%w: ids: wanted %q at position %d, found %q",
-				ErrDamaged, want.id, p, found.event.ID)
-		}
-		return true, nil
-	}
-	more, err := a.o.candidates(hash, is)
-	if more && err == nil && a.frozen != nil {
-		more, err = a.frozen.candidates(hash, is)
-	}
-	if !more || err != nil {
-		return position, rec, err
-	}
-	d, err := a.disk()
-	if err != nil {
-		return 0, rec, err
-	}
-	return position, rec, d.candidates(hash, is)
 }

@@ -40,7 +40,7 @@ func (f *FSM) Apply(l *raft.Log) any { return f.ApplyBatch([]*raft.Log{l})[0] }
 func (f *FSM) ApplyBatch(logs []*raft.Log) []any {
 	f.waitRoom()
 	results, appended, dirtied, err := f.applyBatch(logs)
-	if err != nil {
+	if err != nil && !errors.Is(err, errStopped) {
 		f.fail(err)
 	}
 	if results == nil {
@@ -65,6 +65,12 @@ func (f *FSM) ApplyBatch(logs []*raft.Log) []any {
 	}
 	return results
 }
+
+var errStopped = errors.New("the replica has stopped applying entries")
+
+// StopApplying undoes the batch that is being applied, after its current command, and lets no other begin. As after a
+// failure, entries get nil results and no snapshot is taken, so they stay in the log. The state can still be flushed.
+func (f *FSM) StopApplying() { f.stopped.Store(true) }
 
 // applyBatch returns no results if the FSM has failed, earlier or during this call. The batch then has no effect.
 func (f *FSM) applyBatch(logs []*raft.Log) (results []any, appended []span, dirtied bool, err error) {
@@ -93,7 +99,7 @@ func (f *FSM) applyBatch(logs []*raft.Log) (results []any, appended []span, dirt
 }
 
 // batch runs do and makes all its changes visible, or none if it fails. It does not call do when the FSM has
-// failed or is closed.
+// failed, is stopped or is closed.
 func (f *FSM) batch(do func(*applier) error) (appended []span, dirtied bool, err error) {
 	release, err := f.acquire()
 	if err != nil {
@@ -106,7 +112,7 @@ func (f *FSM) batch(do func(*applier) error) (appended []span, dirtied bool, err
 	f.applying.Lock()
 	defer f.applying.Unlock()
 	f.mu.Lock()
-	if f.failed != nil || f.closed {
+	if f.failed != nil || f.closed || f.stopped.Load() {
 		f.mu.Unlock()
 		return nil, false, nil
 	}
@@ -161,7 +167,7 @@ type applier struct {
 
 	index, term uint64 // of the current entry
 	cut         bool   // the batch changed a stream's state
-	packs       bool   // the current entry's large events are to be packed
+	upgraded    bool   // see Upgraded; of the current entry
 	appended    []span // events that this batch appended; recorded only if OnAppend was called
 }
 
@@ -220,12 +226,15 @@ func (a *applier) entry(data []byte) (Result, error) {
 		return Result{Append: []AppendResult{{Err: e}}}, nil
 	}
 	cmds, raws, changes := a.decoder.cmds, a.decoder.raws, a.decoder.changes
-	a.st.kinds, a.packs = max(a.st.kinds, uint64(a.decoder.highest)), Packs(data)
+	a.st.kinds, a.upgraded = max(a.st.kinds, uint64(a.decoder.highest)), Upgraded(data)
 	if a.f.onAppend != nil {
 		a.appended = slices.Grow(a.appended, len(cmds))
 	}
 	res := Result{Append: make([]AppendResult, len(a.decoder.kinds))}
 	for i, kind := range a.decoder.kinds {
+		if a.f.stopped.Load() {
+			return res, errStopped
+		}
 		var err error
 		if kind > kindSeveral {
 			res.Append[i], err = a.change(changes[0])

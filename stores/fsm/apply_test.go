@@ -229,7 +229,7 @@ func TestUnreadableEntryChangesOnlyTheAppliedIndex(t *testing.T) {
 		data []byte
 		want error
 	}{
-		{"newer format", []byte{formatPacked + 1, 1, 2, 3}, api.ErrUnknownFormat},
+		{"newer format", []byte{formatUpgraded + 1, 1, 2, 3}, api.ErrUnknownFormat},
 		{"newer kind", []byte{formatVersion, 1, Kinds + 1, 0}, api.ErrUnknownFormat},
 		{"newer kind behind an append",
 			append(append([]byte{formatVersion, 2}, Encode(cmd("s", -2, "new"))[2:]...), Kinds+1, 0),

@@ -36,7 +36,7 @@ func fillPacking(t testing.TB, f *FSM, packs bool, n, batch int, data func(*rand
 		applied, _ := f.Applied()
 		l := entry(applied+1, cmds...)
 		if !packs {
-			KeepUnpacked(l.Data)
+			Downgrade(l.Data)
 		}
 		for _, r := range f.Apply(l).(Result).Append {
 			if r.Err != nil {

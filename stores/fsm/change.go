@@ -117,7 +117,7 @@ const fewBytes = 4 << 10
 // applying the entry reports the error.
 func Grows(entry []byte) bool {
 	r := reader{Decoder: wire.NewDecoder(entry, errMalformed), share: true}
-	if v := r.Byte(); v != formatVersion && v != formatPacked {
+	if v := r.Byte(); v != formatVersion && v != formatUpgraded {
 		return false
 	}
 	for range r.Count(2) {

@@ -13,7 +13,7 @@ import (
 
 // An entry is one or more commands. The leader may put the requests that are waiting together into one entry.
 //
-//	entry    formatVersion or formatPacked (1) · count (uvarint) · count × command
+//	entry    formatVersion or formatUpgraded (1) · count (uvarint) · count × command
 //	command  kind (1) · length (uvarint) · body (length bytes)
 //	append   kind 1: time (varint, Unix µs) · expected (varint) · stream (text) · events (uvarint) · event…
 //	several  kind 2: see multistream.go
@@ -25,10 +25,10 @@ import (
 // text and bytes are a uvarint length and that many bytes. A reader that does not know the format version
 // or a kind returns api.ErrUnknownFormat and changes nothing; the length lets later versions add kinds.
 const (
-	formatVersion = 1
-	formatPacked  = 2 // the same, and its large events are to be packed, see bodies.go
-	kindAppend    = 1
-	kindSeveral   = 2
+	formatVersion  = 1
+	formatUpgraded = 2 // the same, under the rules that release 0.4.0 lacks; see Upgraded
+	kindAppend     = 1
+	kindSeveral    = 2
 
 	flagJSON    = 1
 	flagHasData = 2
@@ -52,7 +52,7 @@ type Append struct {
 	Of         []int           // with Others: the stream of each event, 0 for Stream and i for Others[i-1]
 	Conditions []api.Condition // checked against the state before the append
 
-	Confined bool // its events are compared with no deleted event of another stream; see applier.find
+	Confined bool // its events are compared with no deleted event of another stream; see idSearch.find
 }
 
 // Kind returns the lowest kind of command that can express the append.
@@ -79,6 +79,8 @@ func (a *Append) form() int {
 type Body struct {
 	Kind int
 	Data []byte
+
+	prefixes bool // a condition has type prefixes
 }
 
 // EventRecord is an event as it is stored.
@@ -107,7 +109,7 @@ func Encode(cmds ...Append) []byte {
 	return EncodeBodies(bodies)
 }
 
-// EncodeBodies builds an entry from commands that Body has already encoded. See [Packs] before proposing a large one.
+// EncodeBodies builds an entry from commands that Body has already encoded. See [Upgraded] before proposing it.
 func EncodeBodies(bodies []Body) []byte {
 	size := 16
 	for i := range bodies {
@@ -119,18 +121,23 @@ func EncodeBodies(bodies []Body) []byte {
 	for i := range bodies {
 		b = append(b, byte(bodies[i].Kind))
 		b = appendBytes(b, bodies[i].Data)
+		if bodies[i].prefixes {
+			b[0] = formatUpgraded
+		}
 	}
 	if len(b)+recordOverhead >= packFrom {
-		b[0] = formatPacked
+		b[0] = formatUpgraded
 	}
 	return b
 }
 
-// Packs reports whether the entry has replicas pack its large events. Release 0.4.0 cannot apply such an entry.
-func Packs(entry []byte) bool { return len(entry) > 0 && entry[0] == formatPacked }
+// Upgraded reports whether the entry is to be applied under rules that release 0.4.0 lacks, and so cannot be applied by
+// it: large events are packed, the search for ids is bounded, and a condition's prefixes may stand for any number of
+// types. An entry that these rules cannot affect is not marked.
+func Upgraded(entry []byte) bool { return len(entry) > 0 && entry[0] == formatUpgraded }
 
-// KeepUnpacked changes an entry so that replicas store its events as they are.
-func KeepUnpacked(entry []byte) { entry[0] = formatVersion }
+// Downgrade changes an entry so that replicas apply it as release 0.4.0 does.
+func Downgrade(entry []byte) { entry[0] = formatVersion }
 
 // Body encodes the command.
 func (a *Append) Body() Body {
@@ -139,11 +146,17 @@ func (a *Append) Body() Body {
 	if kind != a.form() {
 		b = append(make([]byte, 0, a.size()), byte(a.form()))
 	}
-	if a.form() == kindSeveral {
-		return Body{kind, a.encodeSeveral(b)}.enveloped(a)
+	if a.form() != kindSeveral {
+		return Body{Kind: kind, Data: a.encode(b)}
 	}
-	return Body{kind, a.encode(b)}
+	body := Body{Kind: kind, Data: a.encodeSeveral(b)}.enveloped(a)
+	body.prefixes = slices.ContainsFunc(a.Conditions, func(c api.Condition) bool {
+		return c.Query != nil && slices.ContainsFunc(c.Query.Items, hasTypePrefixes)
+	})
+	return body
 }
+
+func hasTypePrefixes(it api.QueryItem) bool { return len(it.TypePrefixes) > 0 }
 
 // size returns the approximate size of the command in bytes.
 func (a *Append) size() int {
@@ -240,7 +253,7 @@ func (d *decoder) reset() {
 
 func (d *decoder) entry(data []byte) error {
 	r := reader{Decoder: wire.NewDecoder(data, errMalformed), share: d.share}
-	if v := r.Byte(); r.Err() == nil && v != formatVersion && v != formatPacked {
+	if v := r.Byte(); r.Err() == nil && v != formatVersion && v != formatUpgraded {
 		return fmt.Errorf("%w: version %d", errUnknownFormat, v)
 	}
 	n := r.Count(2)

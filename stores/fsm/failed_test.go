@@ -110,3 +110,39 @@ func TestNothingIsWrittenAfterAFailedStep(t *testing.T) {
 		t.Error("a step of GiveBack began")
 	}
 }
+
+// A replica that stops applying keeps what it has applied, and leaves the rest to the log.
+func TestStopApplying(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "state.db")
+	f := openAt(t, path)
+	f.cfg.OnDirty = func() {}
+	mustApply(t, f, cmd("s", api.ExpectAny, "a"))
+	second := entry(2, cmd("s", api.ExpectAny, "b"), cmd("s", api.ExpectAny, "c"))
+	_, _, err := f.batch(func(a *applier) error {
+		if _, err := a.entry(second.Data); err != nil {
+			t.Error(err)
+		}
+		f.StopApplying()
+		_, err := a.entry(entry(3, cmd("s", api.ExpectAny, "d")).Data)
+		return err
+	})
+	if !errors.Is(err, errStopped) {
+		t.Errorf("the batch under way: %v", err)
+	}
+	if result := f.Apply(&raft.Log{Index: 4, Term: 1, Type: raft.LogConfiguration}); result != nil {
+		t.Errorf("a later entry: %v", result)
+	}
+	if _, err := f.Snapshot(); err == nil {
+		t.Error("a snapshot would drop the entries from the log")
+	}
+	succeed(t, f.Close())
+
+	f = openAt(t, path)
+	defer f.Close()
+	if applied, _ := f.Applied(); applied != 1 || len(readAll(t, f)) != 1 {
+		t.Errorf("the file is at entry %d, with %+v", applied, readAll(t, f))
+	}
+	if results := f.Apply(second).(Result).Append; results[1].Position != 3 || results[0].Duplicate {
+		t.Errorf("the entry after a restart: %+v", results)
+	}
+}

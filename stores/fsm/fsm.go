@@ -89,6 +89,7 @@ type FSM struct {
 	streams   map[*snapshotStream]struct{}
 
 	background    sync.WaitGroup // flushes in the background
+	stopped       atomic.Bool    // see StopApplying
 	reportedFatal atomic.Bool    // OnFatal was called
 	uses          atomic.Uint64  // calls of acquire
 	pending       atomic.Uint64  // bytes in the active memtable
@@ -364,10 +365,13 @@ func (f *FSM) announce(st state) {
 }
 
 // Snapshot returns a snapshot marker. Once the snapshot marker is persisted, the state is synced, and raft
-// may truncate its log up to this point. A failed replica takes no snapshot.
+// may truncate its log up to this point. A replica that has failed or stopped takes no snapshot.
 func (f *FSM) Snapshot() (raft.FSMSnapshot, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	if f.failed == nil && f.stopped.Load() {
+		return nil, errStopped
+	}
 	return snapshotMarker{f}, f.failed
 }
 

@@ -85,6 +85,15 @@ func apply(t testing.TB, f *FSM, cmds ...Append) []AppendResult {
 	return res.Append
 }
 
+// applyDowngraded applies the command as during an upgrade from 0.4.0.
+func applyDowngraded(t testing.TB, f *FSM, c Append) AppendResult {
+	t.Helper()
+	applied, _ := f.Applied()
+	l := entry(applied+1, c)
+	Downgrade(l.Data)
+	return f.Apply(l).(Result).Append[0]
+}
+
 // mustApply applies commands of which none may be refused.
 func mustApply(t testing.TB, f *FSM, cmds ...Append) []AppendResult {
 	t.Helper()

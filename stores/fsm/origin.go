@@ -23,7 +23,7 @@ import (
 //	             metadata, and is stored nowhere else
 //
 // An event without flagSourced is identified by its id alone. So are CloudEvents written by members that do
-// not know the flags; their retries are still recognised, see find.
+// not know the flags; their retries are still recognised, see idSearch.find.
 //
 // A member that does not know the flags cannot decode such an event. So a command that carries one is
 // wrapped in a command of a separate kind:
@@ -196,43 +196,6 @@ func plainBody(body []byte) bool {
 // HasSources reports whether an event of the append has a source.
 func (a *Append) HasSources() bool {
 	return slices.ContainsFunc(a.Events, func(e EventRecord) bool { return e.Sourced })
-}
-
-// find returns the stored event with the identity of the append's event i. The position is 0 if that was not written
-// before.
-//
-// An event with a source is looked up first by source and id, and then by id alone, because a member that
-// does not support sources may have written it. If the stored event is deleted, replicas may have only its
-// id, the hash of its type and data, and its arrival time. The match is then decided by those, and an event
-// that happened long after that arrival counts as a different event. In a confined append, so does an event for another
-// stream, since the result would confirm a guess of the deleted data.
-func (a *applier) find(c *Append, i int) (position uint64, rec record, err error) {
-	e, is, hash := &c.Events[i], &a.ids[i], a.hashes[i]
-	position, rec, err = a.lookup(is, hash)
-	if position > 0 || err != nil || !is.sourced {
-		return position, rec, err
-	}
-	position, rec, err = a.lookup(&identity{id: is.id}, hash64(is.id))
-	if position == 0 || err != nil {
-		return 0, rec, err
-	}
-	stream, err := a.name(rec.stream)
-	if err != nil {
-		return 0, rec, err
-	}
-	s, err := a.streamState(stream)
-	if err != nil {
-		return 0, rec, err
-	}
-	written := rec.event.Source() == e.Source()
-	if gone := rec.stub || rec.version < s.first; gone {
-		elsewhere := s.erasure > 0 || stream != c.streamName(c.streamOf(i))
-		written = !(c.Confined && elsewhere) && rec.same(e, true) && !(e.Timed && e.Happened > rec.time+clocksDiffer)
-	}
-	if !written {
-		return 0, record{}, nil
-	}
-	return position, rec, nil
 }
 
 // PositionOf returns the position of the event with the id, or 0. source is that of a CloudEvent, or empty.

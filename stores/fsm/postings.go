@@ -335,7 +335,11 @@ func (v *readTx) typesWith(prefix string, limit int) (types []string, more bool,
 		}
 	}
 	for _, t := range []*tagIndex{v.lowerTags, v.upperTags} {
-		t.typesWith(prefix, func(typ string) { known[strings.Clone(typ)] = true })
+		t.typesWith(prefix, func(typ string) {
+			if len(known) <= limit {
+				known[strings.Clone(typ)] = true
+			}
+		})
 	}
 	for typ := range known {
 		types = append(types, typ)

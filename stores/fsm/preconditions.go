@@ -62,78 +62,6 @@ func checkAppend(c *Append, ids []identity) *api.Error {
 	return nil
 }
 
-// duplicate checks whether the append was applied before: all its ids exist, in the same streams,
-// consecutively, with the same types and data. If so, it returns the original result, whatever the stream's
-// current version, so a retry is always safe. A partial match is refused, because writing it would lose or
-// duplicate an event.
-func (a *applier) duplicate(c *Append) (dup *AppendResult, refused *api.Error, err error) {
-	known := 0
-	var first record
-	var firstPosition, lastPosition uint64
-	results := c.results()
-	for i := range c.Events {
-		e := &c.Events[i]
-		position, rec, err := a.find(c, i)
-		if err != nil {
-			return nil, nil, err
-		}
-		if position == 0 {
-			continue
-		}
-		known++
-		lastPosition = position
-		if i == 0 {
-			first, firstPosition = rec, position
-		}
-		stream, err := a.name(rec.stream)
-		if err != nil {
-			return nil, nil, err
-		}
-		s, err := a.streamState(stream)
-		if err != nil {
-			return nil, nil, err
-		}
-		want := c.streamName(c.streamOf(i))
-		switch {
-		case s.erasure > 0: // some replicas have already scrubbed the stream's name
-			a.st.gone.NamedAt = a.index
-			return nil, api.ErrEventIDConflict.With("%s is that of an erased event; nothing was written; "+
-				"give new events new ids", e.called()), nil
-		case known != i+1:
-			return nil, conflict(e, stream, rec.version, "but others of this append are new"), nil
-		case stream != want:
-			return nil, conflict(e, stream, rec.version, "and not in "+want), nil
-		case results == nil && rec.version != first.version+uint64(i),
-			results != nil && position != firstPosition+uint64(i):
-			return nil, conflict(e, stream, rec.version, "which does not follow the event before it"), nil
-		case !rec.same(e, rec.version < s.first):
-			return nil, conflict(e, stream, rec.version, "with another type or other data"), nil
-		}
-		c.result(results, i, rec.version, position)
-	}
-	switch {
-	case known == 0:
-		return nil, nil, nil
-	case known < len(c.Events):
-		return nil, conflict(&c.Events[0], c.Stream, first.version, "but others of this append are new"), nil
-	}
-	if results != nil {
-		return &AppendResult{
-			FirstPosition: firstPosition, Position: lastPosition, Duplicate: true, Streams: results,
-		}, nil, nil
-	}
-	n := uint64(len(c.Events))
-	return &AppendResult{
-		FirstVersion: first.version, Version: first.version + n - 1, FirstPosition: firstPosition,
-		Position: lastPosition, Duplicate: true,
-	}, nil, nil
-}
-
-func conflict(e *EventRecord, stream string, version uint64, what string) *api.Error {
-	return api.ErrEventIDConflict.With("%s is in stream %s already, at version %d, %s; nothing was written; "+
-		"give new events new ids", e.called(), stream, version, what)
-}
-
 // expect checks the append's expected version and conditions against the state before it. It evaluates all
 // of them, so that a client learns of every failure at once.
 func (a *applier) expect(c *Append) (refused *api.Error, err error) {
@@ -165,7 +93,7 @@ func (a *applier) expect(c *Append) (refused *api.Error, err error) {
 		if err != nil {
 			return nil, err
 		}
-		position, err := v.last(cond.Query, cond.After, c.Time, &w, &types)
+		position, err := v.last(cond.Query, cond.After, c.Time, &w, &types, a.upgraded)
 		switch {
 		case errors.Is(err, errSpent):
 			return api.ErrBadRequest.With("conditions[%d]: too many events after position %d have some of the "+
@@ -173,7 +101,8 @@ func (a *applier) expect(c *Append) (refused *api.Error, err error) {
 				"nothing was written", i, cond.After), nil
 		case errors.Is(err, errManyTypes):
 			return api.ErrBadRequest.With("conditions[%d]: its type_prefixes stand for more types than the %d that an "+
-				"append may ask for; name types, or use longer prefixes; nothing was written", i, maxTypes), nil
+				"append may ask for until the cluster's upgrade is finished; name types, or use longer prefixes; "+
+				"nothing was written", i, maxTypes), nil
 		case err != nil:
 			return nil, err
 		case position > 0:

@@ -15,7 +15,7 @@ const (
 	// makes progress
 	leastWork     = 1000
 	conditionWork = 20_000 // steps per append, for all its conditions
-	maxTypes      = 256    // types that the prefixes of a query, or of all conditions of an append, may expand to
+	maxTypes      = 256    // types that are looked up for the prefixes of a query, or of all conditions of an append
 	recordWork    = 4096   // bytes of a record that count as one more step
 )
 
@@ -54,9 +54,8 @@ func (v *readTx) search(it *api.QueryItem, p *path, w *work, types *int, see *vi
 			if err != nil {
 				return nil, err
 			}
-			many = many || more
-			if more {
-				continue
+			if many = more; many {
+				break
 			}
 			*types -= len(found)
 			s.types = append(s.types, found...)
@@ -269,15 +268,15 @@ func (v *readTx) match(all *AllQuery, way *path, p *pager) (done uint64, err err
 }
 
 // last returns the position of the last event above after that the query selects, or 0 if there is none.
-// types and w are the remaining budgets for the append's conditions.
-func (v *readTx) last(q *api.Query, after uint64, now int64, w *work, types *int) (uint64, error) {
+// types and w are the remaining budgets for the append's conditions. See search for scan.
+func (v *readTx) last(q *api.Query, after uint64, now int64, w *work, types *int, scan bool) (uint64, error) {
 	if after >= v.st.position {
 		return 0, nil
 	}
 	way := newPath(after+1, v.st.position, true)
 	best, see, items := way.n+1, v.visibility(now, v.names()), itemsOf(q)
 	for i := range items {
-		s, err := v.search(&items[i], &way, w, types, see, false)
+		s, err := v.search(&items[i], &way, w, types, see, scan)
 		if err == nil {
 			err = s.next(1, best)
 		}

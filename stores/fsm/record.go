@@ -234,6 +234,17 @@ func appendStub(b []byte, position uint64, value []byte) ([]byte, error) {
 	return rec.appendStub(b, position, &f, rec.identity()), nil
 }
 
+// asStub returns what a replica has of an event without a source, once it is scavenged.
+func (rec *record) asStub() record {
+	if rec.stub {
+		return *rec
+	}
+	return record{
+		stream: rec.stream, version: rec.version, time: rec.time, event: EventRecord{ID: rec.event.ID}, stub: true,
+		sum: rec.event.sum(),
+	}
+}
+
 func (rec *record) appendStub(b []byte, position uint64, f *front, is identity) []byte {
 	sum := rec.sum
 	if !rec.stub {

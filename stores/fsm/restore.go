@@ -295,7 +295,7 @@ func (c *RestoreChange) events(a *applier, p *restoreState) (*api.Error, error) 
 		a.st.position++
 		rec := appendRecord(a.o.room(len(w.Body)+recordOverhead), a.st.position, w.head, w.Time, w.Body)
 		is := w.record.identity()
-		a.o.addEvent(rec, is.hash(), a.st.position, a.packs)
+		a.o.addEvent(rec, is.hash(), a.st.position, a.upgraded)
 		if !w.record.stub { // a stub has no type or tags to index
 			a.o.unsynced += a.o.tags.add(a.st.position, &w.record.event)
 		}

@@ -154,7 +154,7 @@ func TestUsageDoesNotWaitForAFlush(t *testing.T) {
 		}
 		l := entry(1, cmds...)
 		if !packs {
-			KeepUnpacked(l.Data)
+			Downgrade(l.Data)
 		}
 		f.Apply(l)
 		info, err := f.Info()

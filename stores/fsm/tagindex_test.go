@@ -142,7 +142,7 @@ func TestConditionCost(t *testing.T) {
 	look := func(f *FSM, back uint64, items ...api.QueryItem) (c cost, position uint64) {
 		w, types := &work{left: conditionWork}, maxTypes
 		if err := f.read(func(v *readTx) (err error) {
-			position, err = v.last(&api.Query{Items: items}, v.st.position-back, testTime, w, &types)
+			position, err = v.last(&api.Query{Items: items}, v.st.position-back, testTime, w, &types, true)
 			return err
 		}); err != nil {
 			t.Fatal(err)
@@ -187,8 +187,8 @@ func TestConditionCost(t *testing.T) {
 	}
 }
 
-// TestPrefixesOfManyTypes: a condition that matches too many types is refused, regardless of when flushes
-// happen. A read scans the events instead.
+// TestPrefixesOfManyTypes: conditions and reads compare the events' types if there are too many to look up. Until the
+// upgrade is finished, such a condition is refused, as by a member of 0.4.0.
 func TestPrefixesOfManyTypes(t *testing.T) {
 	f := openNew(t)
 	c := Append{Time: testTime, Stream: "s", Expected: api.ExpectAny}
@@ -204,9 +204,21 @@ func TestPrefixesOfManyTypes(t *testing.T) {
 		ID: "more", Type: "many.more", Tags: []string{"x"},
 	}}})
 	guarded.Events = evs("g2")
-	if r := apply(t, f, guarded)[0]; !refusedAs(r.Err, api.ErrBadRequest) {
+	if r := applyDowngraded(t, f, guarded); !refusedAs(r.Err, api.ErrBadRequest) {
 		t.Errorf("got %+v, want bad_request", r)
 	}
+	more := f.state.position
+	for i, tags := range [][]string{{"x"}, nil} {
+		guarded.Events, q.Items[0].Tags = evs(fmt.Sprint("g", 2+i)), tags
+		guarded.Conditions[0].After = more - 1
+		if r := apply(t, f, guarded)[0]; !refusedAs(r.Err, api.ErrCondition) || r.Err.Failed[0].Position != more {
+			t.Errorf("tags %q: got %+v, want a condition that fails at position %d", tags, r, more)
+		}
+		guarded.Conditions[0].After = more
+		mustApply(t, f, guarded)
+		succeed(t, f.Flush())
+	}
+	q.Items[0].Tags = []string{"x"}
 	for _, item := range []api.QueryItem{q.Items[0], {TypePrefixes: []string{"many.m"}}, {
 		TypePrefixes: []string{"many."}, StreamPrefixes: []string{"s"}, Tags: []string{"x"},
 	}} {

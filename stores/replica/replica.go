@@ -162,8 +162,8 @@ func New(host *Host, cfg Config) *Replica {
 	c.place.Store(&c.spec)
 	s := &Replica{core: c, reader: &reader{core: c, looking: make(chan struct{}, lookAgain)}, writer: &writer{core: c}}
 	s.batcher = newBatcher(s.writer, func(entry []byte) (proposal, error) {
-		if fsm.Packs(entry) && s.checkUpgraded() != nil {
-			fsm.KeepUnpacked(entry)
+		if fsm.Upgraded(entry) && s.checkUpgraded() != nil {
+			fsm.Downgrade(entry)
 		}
 		return c.Group.Propose(entry)
 	})
@@ -242,11 +242,16 @@ func (s *Replica) openMachine() (err error) {
 // is called.
 func (s *Replica) PauseWrites() (resume func()) { return s.batcher.pause() }
 
+// applyGrace is how long a closing replica continues to apply entries. Thousands of costly conditions can take minutes,
+// and the node's configuration waits for a deleted store to close.
+const applyGrace = 2 * time.Second
+
 // StopWrites closes the Raft group, and waits until every write is answered. The state can still be
 // read. Close follows.
 func (s *Replica) StopWrites() error {
 	s.BeginClose(Stopping)
 	s.checks.allow(false)
+	defer time.AfterFunc(applyGrace, s.Machine.StopApplying).Stop()
 	err := s.Group.Close()
 	s.checks.running.Wait()
 	s.keySets.close()

@@ -1,0 +1,75 @@
+//go:build !race
+
+package fsm
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/quorate/quorate/api"
+)
+
+// withLargeMetadata returns a store whose events are too large for one append to compare, and their ids.
+func withLargeMetadata(t *testing.T) (f *FSM, ids []string) {
+	const size = 1 << 19
+	f, metadata := openNew(t), []byte(`{"a":"`+strings.Repeat("a", size)+`"}`)
+	for i := range idWork*recordWork/size + 1 {
+		c := cmd("large", api.ExpectAny, fmt.Sprint(i))
+		c.Events[0].Metadata, ids = metadata, append(ids, c.Events[0].ID)
+		mustApply(t, f, c)
+	}
+	succeed(t, f.Flush())
+	return f, ids
+}
+
+// fromSources returns an append of CloudEvents, each from another source.
+func fromSources(ids ...string) Append {
+	c := Append{Time: testTime, Stream: "readings", Expected: api.ExpectAny}
+	for i, id := range ids {
+		c.Events = append(c.Events, cloudEvent(id, fmt.Sprint("/sensor/", i), "1", true).Events...)
+	}
+	return c
+}
+
+func TestTheSearchForIDsIsBounded(t *testing.T) {
+	f, ids := withLargeMetadata(t)
+	most := len(ids) - 1
+	refused := func(what string, r AppendResult) {
+		t.Helper()
+		advice := fmt.Sprintf("at most %d of", most)
+		if !refusedAs(r.Err, api.ErrTooLarge) || !strings.Contains(r.Err.Description, advice) {
+			t.Errorf("%s: got %+v, want payload_too_large with %q", what, r, advice)
+		}
+	}
+	retry := cmd("large", api.ExpectAny, ids...)
+	refused("duplicates", apply(t, f, retry)[0])
+	refused("duplicates during an upgrade", applyDowngraded(t, f, retry))
+	if r := mustApply(t, f, cmd("large", api.ExpectAny, ids[:most]...))[0]; !r.Duplicate {
+		t.Errorf("as many as the error allows: %+v", r)
+	}
+
+	refused("other events with those ids", apply(t, f, fromSources(ids...))[0])
+	if r := applyDowngraded(t, f, fromSources(ids...)); r.Err != nil || r.Duplicate {
+		t.Errorf("what a member of 0.4.0 writes: %+v", r)
+	}
+}
+
+// Whether an append is written must not depend on what a replica has scavenged.
+func TestDeletedEventsDoNotBoundNewOnes(t *testing.T) {
+	f, ids := withLargeMetadata(t)
+	truncate(t, f, "large", uint64(len(ids)))
+	mustApply(t, f, fromSources(ids...))
+}
+
+func TestAnIDOfManySourcesIsReadOnce(t *testing.T) {
+	f := openNew(t)
+	c := cmd("large", api.ExpectAny, "1")
+	c.Events[0].Data = []byte(`"` + strings.Repeat("a", 1<<19) + `"`)
+	mustApply(t, f, c)
+	ids := make([]string, 1000)
+	for i := range ids {
+		ids[i] = "1"
+	}
+	mustApply(t, f, fromSources(ids...))
+}
