@@ -20,12 +20,10 @@ func warnOfReuse(w *write, a *replica.Append, key string) {
 	}
 	w.begins(func(s *stores.Store, done replica.Done) *api.Error {
 		return s.Begin(a, func(reply any, err *api.Error) {
-			switch {
-			case err != nil:
-			case slices.ContainsFunc(twins, func(id string) bool { return s.HasID(a, id) }):
-				w.warning = form.WarnKeyReused
-			default:
-				w.warning = form.WarningOfDuplicate(s.Replica, a, reply, twins != nil)
+			if err == nil {
+				reused := slices.ContainsFunc(twins, func(id string) bool { return s.HasID(a, id) })
+				w.warning = form.Join(form.If(reused, form.WarnKeyReused),
+					form.WarningOfDuplicate(s.Replica, a, reply, twins != nil))
 			}
 			done(reply, err)
 		})
