@@ -204,7 +204,9 @@ func (t *tracker) raiseLocked(st *tracked, h api.Head) {
 	was := st.head
 	h.Store = was.Store                                  // share the string with the map's key
 	appears := t.listed && (st.list == 0 || was.Dropped) // as when the user gets a role
-	st.news = st.news || !t.listing || appears || st.list != 0 && advanced(&was, &h)
+	// A head also changes while its store sleeps, as when a read completes its history. A report would wake the store.
+	written := !t.listing && h.Applied != was.Applied
+	st.news = st.news || written || appears || st.list != 0 && advanced(&was, &h)
 	wentBack := h.Incarnation == was.Incarnation && !h.Dropped && h.Position < was.Position
 	st.head, st.list, st.verify = h, t.list, st.verify || h.Unsure || wentBack
 	if !t.listed && !st.awaited {

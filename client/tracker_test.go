@@ -77,3 +77,20 @@ func TestAChangeInALaterListIsReported(t *testing.T) {
 		}
 	}
 }
+
+// The head of a store that release 0.4.0 has put to sleep gains its history when the view reads it.
+func TestAViewWakesNoStoreWhoseHeadChangesWhileItSleeps(t *testing.T) {
+	head := api.Head{Store: "t-1", Incarnation: 1, Applied: 5, Position: 2}
+	tr := listedViews(map[string]Progress{"t-1": {Checkpoint: Checkpoint{Incarnation: 1, Position: 2}}}, head)
+	tr.job.Name = "sums"
+	isDueAfter := func(h api.Head) bool {
+		tr.takeLocked(&api.HeadsResponse{Heads: []api.Head{h}, End: true})
+		return !tr.job.reportDue(tr.stores["t-1"], time.Now()).IsZero()
+	}
+	if head.History = "known"; isDueAfter(head) {
+		t.Error("a report is due to a store that sleeps")
+	}
+	if head.Applied++; !isDueAfter(head) {
+		t.Error("no report is due to a store that was written to")
+	}
+}
