@@ -112,7 +112,7 @@ func TestPages(t *testing.T) {
 	}
 	// A field that is added to Event has to be added to appendEvent and event.
 	if n, d := reflect.TypeFor[Event]().NumField(), reflect.TypeFor[DeliveredEvent]().NumField(); n != 11 || d != 5 {
-		t.Errorf("Event has %d fields and DeliveredEvent %d, pagejson.go knows 11 and 5", n, d)
+		t.Errorf("Event has %d fields and DeliveredEvent %d, pagejson.go and pagescan.go know 11 and 5", n, d)
 	}
 }
 

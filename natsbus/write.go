@@ -202,7 +202,7 @@ func (ws *writes) decodeWithin(r *request, to *route.Route) (*write, *api.Error)
 	if unsafe := !w.Repeatable && !w.keyed; unsafe || r.verb.has(overwrites) || r.isFetch() {
 		hasKey := form.IdempotencyKey(r.msg) != ""
 		r.warning = form.Join(r.warning, form.If(hasKey, form.WarnKeyIgnored),
-			form.If(unsafe && !hasKey && r.msg.Header[form.Proxied] != nil, form.WarnNoKey))
+			form.If(unsafe && !hasKey && r.msg.Header[form.MayRepeat] != nil, form.WarnNoKey))
 	}
 	if r.verb.has(appends) { // w.added is what they hold
 		r.releaseBytes(decoded)

@@ -136,7 +136,9 @@ func TestADeletedStoreLeavesItsWork(t *testing.T) {
 	if err := s.BeginAll(appends, func(_ int, _ any, err *api.Error) { answers <- err }); err != nil {
 		t.Fatal(err)
 	}
-	storetest.Want(t, "applying has begun", storetest.ComesTrue(t, func() bool { return s.Machine.Uses() > uses }), true)
+	if !storetest.ComesTrue(t, func() bool { return s.Machine.Uses() > uses }) {
+		t.Fatal("applying does not begin")
+	}
 	m.Follow(nil, []string{s.Name()})
 	if _, err := s.Machine.Snapshot(); err == nil {
 		t.Error("the replica has not stopped applying")

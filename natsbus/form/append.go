@@ -64,7 +64,8 @@ func (r *Request) complete(a *replica.Append, traced int) *api.Error {
 	}
 	r.Added, r.events = r.Added+traced+named, r.events+len(a.Events)
 	a.Came, r.Warning = timing.At(r.Came), Join(r.Warning, WarningOfConditions(a.Conditions))
-	if r.Msg.Header[Proxied] != nil && slices.ContainsFunc(a.Events, func(e api.NewEvent) bool { return e.ID == "" }) {
+	lacksID := func(e api.NewEvent) bool { return e.ID == "" }
+	if r.Msg.Header[MayRepeat] != nil && slices.ContainsFunc(a.Events, lacksID) {
 		r.Warning = Join(r.Warning, WarnNoIDs)
 	}
 	return a.Check()

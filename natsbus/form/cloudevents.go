@@ -156,7 +156,7 @@ func unwrapTags(tags []string) []string {
 // structured mode, which is how the CloudEvents Go SDK sends it over NATS. Our append request has no
 // specversion.
 func isStructured(payload []byte) bool {
-	if !bytes.Contains(payload, []byte(`"specversion"`)) && !isUTF16(payload) { // fast path for most payloads
+	if !bytes.Contains(payload, []byte(`"specversion"`)) && !IsUTF16(payload) { // fast path for most payloads
 		return false
 	}
 	payload, _ = api.ReadJSON(payload)

@@ -25,7 +25,7 @@ func HasLabels(a *replica.Append) bool {
 //
 // Metadata counts only if keyed, which means that an idempotency key has given the ids. A key stands for a whole
 // request, while programs that choose ids are told to put into the metadata what differs between their tries.
-func WarningOfDuplicate(s *replica.Replica, a *replica.Append, reply any, keyed bool) (warning string) {
+func WarningOfDuplicate(s *replica.Replica, a *replica.Append, reply any, keyed bool) string {
 	first, last := positionsOfDuplicate(reply)
 	if first == 0 || !keyed && !HasLabels(a) {
 		return ""
@@ -33,40 +33,41 @@ func WarningOfDuplicate(s *replica.Replica, a *replica.Append, reply any, keyed 
 	if last-first+1 != uint64(len(a.Events)) { // they were appended apart, and other streams' events lie between them
 		return warnUncompared
 	}
-	compared := 0
-	for after := first - 1; after < last; {
+	c := comparison{keyed: keyed, room: addedMetadata}
+	for after := first - 1; after < last && c.room >= 0; {
 		page, err := s.Page(after, last, len(a.Events), nil)
 		if err != nil || page.Next <= after {
 			break
 		}
-		for i := range page.Events {
-			stored := &page.Events[i]
-			found, continues := ofDifference(&a.Events[stored.Position-first], stored, stored.Position == first, keyed)
-			if warning = Join(warning, found); !continues {
-				return warning
-			}
+		for i := 0; i < len(page.Events) && c.room >= 0; i++ {
+			c.add(&a.Events[page.Events[i].Position-first], &page.Events[i])
 		}
-		after, compared = page.Next, compared+len(page.Events)
+		after = page.Next
 	}
-	return Join(warning, If(compared < len(a.Events), warnUncompared))
+	return Join(c.warning, If(c.compared < len(a.Events), warnUncompared))
 }
 
-// addedMetadata is more than the trace and the user add to an event's metadata, as a rule.
-const addedMetadata = 2 << 10
+// addedMetadata is the metadata that stored events may have beyond twice that of a duplicate, such as the trace of an
+// earlier try.
+const addedMetadata = 64 << 10
 
-// ofDifference compares two events, and the metadata of an append's first. continues is false if the stored event is so
-// much larger that the next ones should not be read.
-func ofDifference(sent *api.NewEvent, stored *api.Event, isFirst, keyed bool) (warning string, continues bool) {
-	if sent.ID != stored.ID {
-		return "", true
-	}
-	warning = Join(If(!slices.Equal(setOf(sent.Tags), setOf(stored.Tags)), warnOtherTags),
+// comparison collects the differences between a duplicate's events and the stored ones.
+type comparison struct {
+	keyed    bool
+	room     int // for stored metadata, in bytes; the comparison ends once it is negative
+	compared int
+	warning  string
+}
+
+func (c *comparison) add(sent *api.NewEvent, stored *api.Event) {
+	c.warning = Join(c.warning, If(!slices.Equal(setOf(sent.Tags), setOf(stored.Tags)), warnOtherTags),
 		If(sent.Time != nil && sent.Time.UnixMicro() != stored.Time.UnixMicro(), warnOtherTime))
-	switch {
-	case len(stored.Metadata) > 2*len(sent.Metadata)+addedMetadata:
-		return Join(warning, warnOtherMetadata), false
-	case !isFirst || bytes.Equal(sent.Metadata, stored.Metadata), !keyed && !hasAttribute(sent):
-		return warning, true
+	if c.room += 2*len(sent.Metadata) - len(stored.Metadata); c.room < 0 {
+		return
+	}
+	c.compared++
+	if bytes.Equal(sent.Metadata, stored.Metadata) || !c.keyed && !hasAttribute(sent) {
+		return
 	}
 	given, kept := ownMetadata(sent.Metadata), ownMetadata(stored.Metadata)
 	differs := func(attribute string) bool {
@@ -76,8 +77,8 @@ func ofDifference(sent *api.NewEvent, stored *api.Event, isFirst, keyed bool) (w
 		delete(kept, attribute)
 		return !agrees(attribute, a, b)
 	}
-	warning = Join(warning, If(differs("ce-time"), warnOtherTime), If(differs("ce-subject"), warnOtherSubject))
-	return Join(warning, If(keyed && !maps.EqualFunc(given, kept, sameJSON), warnOtherMetadata)), true
+	c.warning = Join(c.warning, If(differs("ce-time"), warnOtherTime), If(differs("ce-subject"), warnOtherSubject))
+	c.warning = Join(c.warning, If(c.keyed && !maps.EqualFunc(given, kept, sameJSON), warnOtherMetadata))
 }
 
 func hasAttribute(e *api.NewEvent) bool { return bytes.Contains(e.Metadata, []byte(`"ce-`)) }

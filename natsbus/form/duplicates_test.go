@@ -16,10 +16,9 @@ func TestComparingADuplicateCostsWhatItHas(t *testing.T) {
 	}
 	stored := &api.Event{ID: "a", Metadata: []byte("{" + strings.Join(fields, ",") + "}")}
 	sent := &api.NewEvent{ID: "a", Metadata: []byte(`{"ce-source":"/"}`)}
-	var warning string
-	var continues bool
-	allocations := testing.AllocsPerRun(1, func() { warning, continues = ofDifference(sent, stored, true, true) })
-	if allocations > 100 || warning != warnOtherMetadata || continues {
-		t.Errorf("%v allocations for the warning %q; continues: %v", allocations, warning, continues)
+	c := comparison{keyed: true, room: addedMetadata}
+	if allocations := testing.AllocsPerRun(1, func() { c.add(sent, stored) }); allocations > 100 || c.room >= 0 ||
+		c.compared > 0 {
+		t.Errorf("%v allocations for %+v", allocations, c)
 	}
 }

@@ -55,9 +55,9 @@ func Lower(h nats.Header) map[string]string {
 // around its value.
 const Padded = "quorate-padded-"
 
-// Proxied is a header of a write that has reached the HTTP API through a proxy, or from a browser. Such a write may be
-// repeated without its sender knowing.
-const Proxied = "quorate-proxied"
+// MayRepeat is a header of a write that has reached the HTTP API through a proxy, or from a browser. Such a write may
+// be repeated without its sender knowing.
+const MayRepeat = "quorate-may-repeat"
 
 // traceIDOf returns the id in a traceparent, or the whole value if it has none. A client's hook and an instrumented
 // HTTP library each add a header, with different spans of one trace.

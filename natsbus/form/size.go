@@ -23,7 +23,7 @@ func DecodedSize(m *nats.Msg, to api.Subject) (size int) {
 	switch {
 	case to.Verb == "append" && len(m.Header) > 0 && isBinary(Lower(m.Header)): // the payload is data
 		return 0
-	case isUTF16(text):
+	case IsUTF16(text):
 		var flaw string
 		if text, flaw = api.ReadJSON(text); flaw != "" { // it is refused before it is decoded
 			return 0
@@ -93,7 +93,8 @@ func isBinary(h map[string]string) bool {
 	return hasAttributes(h) && mediaType != StructuredMode && mediaType != BatchedMode
 }
 
-func isUTF16(text []byte) bool {
+// IsUTF16 reports whether the text begins with a byte-order mark of UTF-16.
+func IsUTF16(text []byte) bool {
 	return bytes.HasPrefix(text, []byte("\xff\xfe")) || bytes.HasPrefix(text, []byte("\xfe\xff"))
 }
 

@@ -66,7 +66,7 @@ const (
 	// WarnKeyReused is for an append one of whose TwinIDs is in use.
 	WarnKeyReused = "the idempotency key was used before with another number of events, so an event may be stored " +
 		"twice; give each event an id, or repeat an append whole"
-	// WarnNoIDs is for an append with the header Proxied that a repetition would store again, or have refused.
+	// WarnNoIDs is for an append with the header MayRepeat that a repetition would store again, or have refused.
 	WarnNoIDs = "the append has come through a proxy or from a browser, either of which may repeat it; " +
 		"give each event an id"
 	// WarnNoKey is WarnNoIDs for other writes.
@@ -252,7 +252,7 @@ func ofData(e *api.NewEvent, contentType string) string {
 	if body == nil {
 		body = e.DataBase64
 	}
-	if !bytes.Contains(body, []byte("vents")) && !bytes.Contains(body, []byte("VENTS")) && !isUTF16(body) {
+	if !bytes.Contains(body, []byte("vents")) && !bytes.Contains(body, []byte("VENTS")) && !IsUTF16(body) {
 		return "" // the fast path
 	}
 	body, _ = api.ReadJSON(body)

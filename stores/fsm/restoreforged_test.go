@@ -205,7 +205,8 @@ func FuzzRestoreChange(f *testing.F) {
 		}
 		applied, _ := machine.Applied()
 		if res, ok := machine.Apply(&raft.Log{
-			Index: applied + 1, Term: 1, Type: raft.LogCommand, Data: EncodeBodies([]Body{{Kind: kindRestore, Data: body}}),
+			Index: applied + 1, Term: 1, Type: raft.LogCommand,
+			Data: EncodeBodies([]Body{{Kind: kindRestore, Data: body}}),
 		}).(Result); !ok || len(res.Append) != 1 {
 			t.Fatalf("a step is answered %+v", res)
 		}

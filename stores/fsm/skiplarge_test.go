@@ -52,6 +52,11 @@ func TestOtherStreamsCountApartFromAReadersOwn(t *testing.T) {
 		if hidden, err := see.hidesAt(2, value); !hidden || err != nil || see.skipped != 0 {
 			t.Errorf("hidden: %v, with %d bytes that count as the reader's: %v", hidden, see.skipped, err)
 		}
+		see.foreign = passOverBytes - len(value)
+		before := new(pager).spent(see)
+		if _, err := see.hidesAt(2, value); err != nil || before || !new(pager).spent(see) {
+			t.Errorf("the page does not end with the last of %d bytes of other streams: %v", see.foreign, err)
+		}
 		return nil
 	}))
 }

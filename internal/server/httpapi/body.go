@@ -85,7 +85,7 @@ func (x *exchange) decode(size int, do func() *api.Error) (err *api.Error) {
 // structureOf returns at most how many levels and fields the request's JSON has, in its payload or elsewhere.
 func structureOf(r *http.Request, payload []byte) int {
 	n := bytes.Count(payload, []byte("[")) + bytes.Count(payload, []byte(":"))
-	if bytes.HasPrefix(payload, []byte("\xff\xfe")) || bytes.HasPrefix(payload, []byte("\xfe\xff")) {
+	if form.IsUTF16(payload) {
 		n = len(payload) // UTF-16 is converted first
 	}
 	for _, tags := range slices.Concat(r.Header["Tags"], r.Header["Ce-Tags"]) {

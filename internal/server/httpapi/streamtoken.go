@@ -121,7 +121,7 @@ func (x *exchange) takeLeadersHeaders(h nats.Header) {
 	taken, warning := form.TakeTrace(h)
 	for name, values := range h {
 		// A cause with spaces around it is still there. One append takes it into its payload, and several do not.
-		if name == "nats-msg-id" || name == form.Proxied || namesBasis(name) ||
+		if name == "nats-msg-id" || name == form.MayRepeat || namesBasis(name) ||
 			x.asked.Verb == "appends" && form.NamesCause(strings.TrimPrefix(name, form.Padded)) {
 			taken[name] = values
 			delete(h, name)

@@ -119,7 +119,7 @@ func headersOf(h http.Header, asked api.Subject, body []byte) (nats.Header, *api
 		out["nats-msg-id"] = ids[:1]
 	}
 	if (hosts.ShowsProxy(h) || isBrowser(h) && h["Origin"] != nil) && takesKey(asked) {
-		out = with(out, form.Proxied, "true")
+		out = with(out, form.MayRepeat, "true")
 	}
 	contentType := h.Get("Content-Type")
 	if attributes {

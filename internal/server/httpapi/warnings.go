@@ -177,12 +177,12 @@ func (x *exchange) warningOfWrite(r *http.Request, payload []byte) string {
 		form.If(differ(h["Content-Type"]) || differ(h["Content-Encoding"]), warnSeveral),
 		form.If(hasKey && x.header["nats-msg-id"] == nil, warnEmptyKey),
 		form.If(hasKey && missingValue.MatchString(x.header.Get("nats-msg-id")), warnOddKey),
-		form.If(x.asked.Class == api.ClassSubmit && x.header[form.Proxied] != nil && !hasKey &&
+		form.If(x.asked.Class == api.ClassSubmit && x.header[form.MayRepeat] != nil && !hasKey &&
 			!bytes.Contains(payload, []byte(`"request_id"`)), form.WarnNoKey),
 		form.If(x.header["nats-msg-id"] != nil && x.mayIgnoreKey(), warnOldKey),
 		x.warningOfOldPeers(h, payload))
 	for name := range h {
-		warning = form.Join(warning, x.warningOfHeader(h, name, hasKey))
+		warning = form.Join(warning, x.warningOfHeader(h, name, hasKey), form.If(isIdleCondition(name), warnCondition))
 	}
 	return warning
 }
@@ -205,7 +205,7 @@ func (x *exchange) warningOfHeader(h http.Header, name string, hasKey bool) stri
 	case x.asked.Verb == "delete" && strings.HasSuffix(name, "-harddelete"):
 		return warnHard
 	}
-	return form.If(isIdleCondition(name), warnCondition)
+	return ""
 }
 
 // warningOfOldPeers returns the warnings for a write that may reach a leader of the last release. Compat 0.4.0.
@@ -220,7 +220,8 @@ func (x *exchange) warningOfOldPeers(h http.Header, payload []byte) string {
 		form.If(isAppend(x.asked) && !x.caller.ofStreams() &&
 			form.SeemsCloudEvent(&nats.Msg{Header: x.header, Data: payload}), warnOldEvent),
 		form.If(x.header[expectedVersion] != nil && h["Expected-Version"] == nil, warnOldMatch),
-		form.If(x.header[form.Proxied] != nil && strings.HasPrefix(x.asked.Verb, "append") && lacksIDs, form.WarnNoIDs))
+		form.If(x.header[form.MayRepeat] != nil && strings.HasPrefix(x.asked.Verb, "append") && lacksIDs,
+			form.WarnNoIDs))
 }
 
 // namesHistory reports whether the header Store-History asks for a check.
