@@ -204,7 +204,7 @@ func (t *tracker) raiseLocked(st *tracked, h api.Head) {
 	was := st.head
 	h.Store = was.Store                                  // share the string with the map's key
 	appears := t.listed && (st.list == 0 || was.Dropped) // as when the user gets a role
-	// A head also changes while its store sleeps, as when a read completes its history. A report would wake the store.
+	// A head also changes while its store sleeps, as when it becomes unsure. A report would wake the store.
 	written := !t.listing && h.Applied != was.Applied
 	st.news = st.news || written || appears || st.list != 0 && advanced(&was, &h)
 	wentBack := h.Incarnation == was.Incarnation && !h.Dropped && h.Position < was.Position

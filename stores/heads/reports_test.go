@@ -76,15 +76,16 @@ func TestAReplicaThatHasLeftVouchesForNothing(t *testing.T) {
 func TestReplicasAtOneEntry(t *testing.T) {
 	c := newTrio(t)
 	c.says("n2", Row{Applied: 4, Bytes: 900})
+	c.shows("none knows the history", Row{Applied: 4, Bytes: 900})
+	mark := c.cfg.Table.Since(Query{Limit: 9}).Next
 	c.says("n3", Row{Applied: 4, Bytes: 900, History: "a.1"})
 	c.shows("one knows the history", Row{Applied: 4, Bytes: 900, History: "a.1"})
-	mark := c.cfg.Table.Since(Query{Limit: 9}).Next
 	for _, bytes := range []int64{100, 200} {
 		c.says("n3", Row{Applied: 4, Bytes: bytes, History: "a.1"})
 		c.shows("the size changes", Row{Applied: 4, Bytes: bytes, History: "a.1"})
 	}
 	if rows := c.cfg.Table.Since(Query{After: mark, Limit: 9}).Rows; len(rows) > 0 {
-		t.Errorf("a reader of heads is told of a size: %+v", rows[0])
+		t.Errorf("a reader of heads is told of a size or a history: %+v", rows[0])
 	}
 	c.says("n2", Row{Applied: 4, Bytes: 200, History: "b.1"})
 	c.shows("they contradict each other", Row{Applied: 4, Bytes: 200, Unsure: true})

@@ -85,10 +85,13 @@ func (r *Row) equal(o *Row) bool {
 	return r == o || o != nil && r.Applied == o.Applied && r.Bytes == o.Bytes && reflect.DeepEqual(r, o)
 }
 
-// sameHead reports whether readers of heads see no difference between the rows.
+// sameHead reports whether readers of heads need not be told that r has replaced o.
 func (r *Row) sameHead(o *Row) bool {
 	c := *r
 	c.Bytes = o.Bytes
+	if o.History == "" { // Compat 0.4.0: its views wake each store whose head changes, and a read adds the history
+		c.History = ""
+	}
 	return c.equal(o)
 }
 
