@@ -41,6 +41,8 @@ type CataloguedUser struct {
 type CataloguedFollower struct {
 	ID     string          `json:"id"`               // the follower's id
 	Record *FollowerRecord `json:"record,omitempty"` // nil if the follower was retired
+	// Restarted is true if the follower was started over, or retired at a position of this page.
+	Restarted bool `json:"restarted,omitempty"`
 }
 
 // CataloguedSchema is the present version of a schema.

@@ -36,6 +36,8 @@ type RestoreOptions struct {
 	// WholeCluster says that the cluster is restored from the backup's one, and has its records of erased stores. An
 	// empty store that exists is then not recreated.
 	WholeCluster bool
+	// Restart names consumers of patterns that begin again at the first event, whatever the cluster knows of them.
+	Restart []string
 
 	// Subscriptions is called with the backup's subscriptions, apart from those that push. Consumers of patterns begin
 	// again at the first event if the store has another name than the backup's, if it replaces a store that was erased,
@@ -268,13 +270,16 @@ func (r *restorer) run(ctx context.Context) error {
 // end also restarts the consumers that the backup names, if they lack its events. If that cannot be done now,
 // Store.restartConsumers does it a moment later.
 func (r *restorer) end(ctx context.Context) error {
+	restart, err := r.store.toRestart(ctx, &r.backup.Header, r.options)
+	if err != nil {
+		return err
+	}
 	sum := &r.backup.Summary
 	q := api.RestoreRequest{
 		Step: api.RestoreEnd, Events: sum.Events, Keys: sum.Keys,
-		EventsDigest: sum.EventsDigest, KeysDigest: sum.KeysDigest,
-		Restart: r.store.toRestart(ctx, &r.backup.Header, r.options),
+		EventsDigest: sum.EventsDigest, KeysDigest: sum.KeysDigest, Restart: restart,
 	}
-	_, err := r.step(ctx, q)
+	_, err = r.step(ctx, q)
 	// Compat 0.4.0: its nodes do not know the field.
 	if q.Restart != nil && (errors.Is(err, api.ErrFeature) || errors.Is(err, api.ErrBadRequest)) {
 		q.Restart = nil

@@ -75,8 +75,8 @@ func (s *Store) restartFollowers(ctx context.Context, b *Backup, early []string,
 	}
 	for i := range subs {
 		sub := &subs[i]
-		// The follower's user may get its role for this store later.
-		if was := b.Header.Patterns[sub.Name]; was != "" && api.MatchStore(was, s.name) {
+		// The follower's user may get its role for this store later, and a consumer may be started for a copy.
+		if was := b.Header.Patterns[sub.Name]; was != "" && (api.MatchStore(was, s.name) || !sub.Config.View) {
 			sub.Pattern = was
 		}
 		// A view's entry from the backup proves nothing, and the events' times hide that they are new here.
@@ -126,17 +126,25 @@ func (s *Store) deleteRetired(
 	return rest, nil
 }
 
-// replaced returns nil if consumers may have the backup's events from a store of this name. Otherwise it returns the
-// proof of the erasure that has made them forget those, which is empty if the store has another name than the backup's.
-func (s *Store) replaced(ctx context.Context, h *BackupHeader, o RestoreOptions) (*api.StoreErasedResponse, error) {
+// lastErasure returns the proof of the newest erasure of the store's name, or nil. It is empty if the store has another
+// name than the backup's.
+func (s *Store) lastErasure(ctx context.Context, h *BackupHeader) (*api.StoreErasedResponse, error) {
 	if s.name != h.Store {
 		return new(api.StoreErasedResponse), nil
 	}
 	proof, err := s.client.StoreErased(ctx, s.name, api.StoreErasedRequest{ListOnly: true})
 	if errors.Is(err, api.ErrConfigNotFound) {
 		return nil, nil
-	} else if err != nil {
-		return nil, err
+	}
+	return proof, err
+}
+
+// replaced returns nil if consumers may have the backup's events from a store of this name. Otherwise it returns the
+// proof of the erasure that has made them forget those, which is empty if the store has another name than the backup's.
+func (s *Store) replaced(ctx context.Context, h *BackupHeader, o RestoreOptions) (*api.StoreErasedResponse, error) {
+	proof, err := s.lastErasure(ctx, h)
+	if proof == nil || s.name != h.Store {
+		return proof, err
 	}
 	// The incarnations of two clusters cannot be compared.
 	if cluster, err := s.client.clusterID(ctx); err != nil ||
@@ -156,20 +164,30 @@ func (s *Store) lacksEvents(consumer string, h *BackupHeader, proof *api.StoreEr
 }
 
 // toRestart returns the followers of patterns that the backup names, and that lack its events.
-func (s *Store) toRestart(ctx context.Context, h *BackupHeader, o RestoreOptions) (names []string) {
+func (s *Store) toRestart(ctx context.Context, h *BackupHeader, o RestoreOptions) (names []string, _ error) {
 	if len(h.Patterns) == 0 {
-		return nil
+		return nil, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, askPatience)
 	defer cancel()
 	proof, _ := s.replaced(ctx, h, o) // restartConsumers asks again, and reports an error
-	for name, pattern := range h.Patterns {
-		if proof != nil && api.MatchStore(pattern, s.name) && s.lacksEvents(name, h, proof) {
+	lacking := o.Restart
+	if proof == nil && o.WholeCluster {
+		// If a run has finished without this store, its consumers were told again of its predecessor's erasure.
+		repeated, err := s.lastErasure(ctx, h)
+		if err != nil {
+			return nil, err
+		} else if repeated != nil {
+			lacking = slices.Concat(lacking, repeated.Followers)
+		}
+	}
+	for name := range h.Patterns {
+		if slices.Contains(lacking, name) || proof != nil && s.lacksEvents(name, h, proof) {
 			names = append(names, name)
 		}
 	}
 	slices.Sort(names)
-	return names[:min(len(names), api.MaxFollowers)]
+	return names[:min(len(names), api.MaxFollowers)], nil
 }
 
 // restartConsumers deletes the subscriptions that a backup has brought for consumers of patterns, if those

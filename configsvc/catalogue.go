@@ -37,7 +37,12 @@ func (x Catalogue) Read(ctx context.Context, r api.CatalogueRequest, bytes int) 
 			Required: users.Required, NameUsers: users.NameUsers,
 		},
 	}
-	seen := make(map[string]bool)
+	seen, retired := make(map[string]bool), make(map[string]bool)
+	for _, e := range page.Events {
+		if e.Type == eventFollowerDeleted {
+			retired[e.Stream] = true
+		}
+	}
 	for i, e := range page.Events {
 		if seen[e.Stream] || AboutAStore(e.Stream) && s.Eraser.Standing(e.Stream).Erasure.Position != e.Position {
 			continue
@@ -55,7 +60,7 @@ func (x Catalogue) Read(ctx context.Context, r api.CatalogueRequest, bytes int) 
 		} else if name, ok := strings.CutPrefix(e.Stream, userStream); ok {
 			more.Users = []api.CataloguedUser{{Name: name, Record: users.Named(name).catalogued()}}
 		} else if id, ok := strings.CutPrefix(e.Stream, followerStream); ok {
-			more.Followers = []api.CataloguedFollower{{ID: id, Record: x.follower(id)}}
+			more.Followers = []api.CataloguedFollower{x.follower(id, retired[e.Stream])}
 		} else if name, ok := strings.CutPrefix(e.Stream, schemaStream); ok {
 			more.Schemas = []api.CataloguedSchema{{Name: name}}
 			if v := s.Schemas.Table().Named(name); v != nil {
@@ -85,14 +90,15 @@ func (u *User) catalogued() *api.UserPutRequest {
 	}
 }
 
-func (x Catalogue) follower(id string) *api.FollowerRecord {
+func (x Catalogue) follower(id string, wasRetired bool) api.CataloguedFollower {
 	x.s.mu.Lock()
 	defer x.s.mu.Unlock()
-	r := x.s.state.followers[id]
-	if r == nil {
-		return nil
+	f := api.CataloguedFollower{ID: id, Restarted: wasRetired}
+	if r := x.s.state.followers[id]; r != nil {
+		f.Record = &api.FollowerRecord{Name: r.Name, User: r.User, FollowerSpec: r.FollowerSpec, Reach: r.Reach}
+		f.Restarted = wasRetired || !r.Restarted.IsZero()
 	}
-	return &api.FollowerRecord{Name: r.Name, User: r.User, FollowerSpec: r.FollowerSpec, Reach: r.Reach}
+	return f
 }
 
 // Restore writes the records. This node must lead the config store.

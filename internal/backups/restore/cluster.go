@@ -174,6 +174,12 @@ func (c *Cluster) restoreStore(ctx context.Context, s *Store) (_ *Opened, before
 	}
 	err = c.Client.Restore(ctx, s.Name, o.Backup, client.RestoreOptions{
 		NoVerify: c.NoVerify, Erased: o.Erased, WholeCluster: true, RestoredBefore: func() { before = true },
+		Restart: c.target.restartedIn(s.Name),
+		Subscriptions: func(restarted, _ []string) {
+			for _, name := range restarted {
+				o.Warnings = append(o.Warnings, "consumer "+name+" begins again at the first event")
+			}
+		},
 		OptionDropped: func(option string, _ *api.Error) {
 			o.Warnings = append(o.Warnings, "it is created without --"+option+", which does not fit this cluster")
 		},

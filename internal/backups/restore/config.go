@@ -28,6 +28,18 @@ type target struct {
 	users     map[string]*api.UserPutRequest
 	followers map[string]*api.FollowerRecord
 	schemas   map[string]*api.SchemaPutRequest
+
+	restarted []api.Follower // the backup's consumers that were retired or started over here
+}
+
+// restartedIn returns the names of the consumers whose positions in a store's backup are void.
+func (t *target) restartedIn(store string) (names []string) {
+	for i := range t.restarted {
+		if f := &t.restarted[i]; f.Reaches(store) {
+			names = append(names, f.Name)
+		}
+	}
+	return names
 }
 
 // admit returns a *LeftOut if the backup's store was restored here and has since been erased, or deleted unless it is
@@ -145,6 +157,10 @@ func (c *Cluster) inspect(ctx context.Context) error {
 		}
 		for _, f := range page.Followers {
 			t.followers[f.ID] = f.Record
+			if was := s.Config.Followers[f.ID]; f.Restarted && was != nil && !was.View {
+				t.restarted = append(t.restarted,
+					api.Follower{Name: was.Name, FollowerSpec: was.FollowerSpec, Reach: was.Reach})
+			}
 		}
 		for _, s := range page.Schemas {
 			t.schemas[s.Name] = s.Record
