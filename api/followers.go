@@ -159,6 +159,8 @@ type FollowerProgress struct {
 	Owed    int    `json:"owed,omitempty"`    // the number of stores, existing or erased, in which it owes an erasure
 	Parked  uint64 `json:"parked,omitempty"`  // the number of its parked events in all covered stores
 	Failing int    `json:"failing,omitempty"` // the number of stores with events that have failed and are still owed
+	// Unknown is the number of stores, existing or erased, with an erasure that it is not told of, and so may keep.
+	Unknown int `json:"unknown,omitempty"`
 	// Shared is set if a follower that the list leaves out has the same name in one of its stores.
 	Shared bool `json:"shared,omitempty"`
 	Unsure int  `json:"unsure,omitempty"` // the number of stores that may be further ahead than is known

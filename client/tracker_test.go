@@ -78,7 +78,6 @@ func TestAChangeInALaterListIsReported(t *testing.T) {
 	}
 }
 
-// The head of a store that release 0.4.0 has put to sleep gains its history when the view reads it.
 func TestAViewWakesNoStoreWhoseHeadChangesWhileItSleeps(t *testing.T) {
 	head := api.Head{Store: "t-1", Incarnation: 1, Applied: 5, Position: 2}
 	tr := listedViews(map[string]Progress{"t-1": {Checkpoint: Checkpoint{Incarnation: 1, Position: 2}}}, head)
@@ -87,10 +86,23 @@ func TestAViewWakesNoStoreWhoseHeadChangesWhileItSleeps(t *testing.T) {
 		tr.takeLocked(&api.HeadsResponse{Heads: []api.Head{h}, End: true})
 		return !tr.job.reportDue(tr.stores["t-1"], time.Now()).IsZero()
 	}
-	if head.History = "known"; isDueAfter(head) {
+	if head.Unsure = true; isDueAfter(head) {
 		t.Error("a report is due to a store that sleeps")
 	}
-	if head.Applied++; !isDueAfter(head) {
+	if head.Unsure, head.Applied = false, 6; !isDueAfter(head) {
 		t.Error("no report is due to a store that was written to")
+	}
+}
+
+func TestAViewFindsAStoreThatItReadsAndMayNotFollow(t *testing.T) {
+	read := Progress{Checkpoint: Checkpoint{Incarnation: 1, Position: 2}}
+	tr := listedViews(map[string]Progress{"t-1": read, "t-2": read},
+		api.Head{Store: "t-0", Incarnation: 1}, api.Head{Store: "t-1", Incarnation: 1, Position: 2},
+		api.Head{Store: "t-2", Incarnation: 1, Position: 2})
+	for reach, want := range map[string]string{"*": "", "t-*": "", "t*": "", "t-1": "t-2", "t-2": "t-1"} {
+		f := &api.Follower{Stores: "t-*", Reach: []string{reach}}
+		if got := tr.job.readBeyond(f); got != want {
+			t.Errorf("with a role for %s: %q, want %q", reach, got, want)
+		}
 	}
 }

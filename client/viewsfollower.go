@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -241,6 +242,9 @@ func (f *viewFollower) send(ctx context.Context, r api.FollowerReport) error {
 		if res.Twins > 0 {
 			err = fmt.Errorf("another view %s of %s writes to another destination, so proofs of erasures show both "+
 				"as unknown; give one another name, or retire it with quorate follower delete", f.Name, r.Stores)
+		} else if store := f.job.readBeyond(&res.Follower); store != "" {
+			err = api.ErrForbidden.With("its user may read store %s, but not follow it, so proofs of erasures "+
+				"there do not wait for the view", store)
 		}
 	}
 	f.last, f.sent, f.unsent = r, time.Now(), false
@@ -259,4 +263,20 @@ func (f *viewFollower) checkModel(res *api.FollowerResponse) {
 		slog.Warn("quorate: the read model was restored from a backup; it repeats its erasures, but cannot in a store "+
 			"that is deleted or that its user may not read; rebuild it if it has rows of such a store", "view", f.Name)
 	}
+}
+
+// readBeyond returns a store that the view has read, and in which it does not count as a follower, or "". A view with a
+// Remote is stuck in such a store.
+func (j *viewJob) readBeyond(f *api.Follower) (first string) {
+	if j.Remote != nil || slices.Contains(f.Reach, "*") || slices.Contains(f.Reach, f.Stores) {
+		return ""
+	}
+	j.t.mu.Lock()
+	defer j.t.mu.Unlock()
+	for store, st := range j.t.stores {
+		if st.state.Position > 0 && (first == "" || store < first) && !f.Reaches(store) {
+			first = store
+		}
+	}
+	return first
 }

@@ -127,8 +127,9 @@ func (x *Eraser) isOfView(store, name string) bool {
 
 // Owing is what a follower owes of the erasures of stores.
 type Owing struct {
-	Stores int
-	Oldest api.StoreErasure
+	Stores  int
+	Oldest  api.StoreErasure // of those
+	Unknown int              // further stores, of whose erasure it is not told
 }
 
 // Owed returns the erased stores that each follower has yet to acknowledge.
@@ -143,14 +144,16 @@ func (x *Eraser) Owed(followers FollowerList) (map[*Follower]Owing, *api.Error) 
 		}
 		newest := x.Standing(name).Erasure
 		for f, e := range newest.concerning(followers) {
-			if state, _ := a.stateOf(f, e); state != api.FollowerOwing {
-				continue
-			}
 			d := owed[f]
-			if d.Stores == 0 || e.Position < d.Oldest.Position {
-				d.Oldest = e.StoreErasure
+			switch state, _ := a.stateOf(f, e); state {
+			case api.FollowerOwing:
+				if d.Stores++; d.Stores == 1 || e.Position < d.Oldest.Position {
+					d.Oldest = e.StoreErasure
+				}
+			case api.FollowerUnknown:
+				d.Unknown++
 			}
-			owed[f] = Owing{d.Stores + 1, d.Oldest}
+			owed[f] = d
 		}
 	}
 	return owed, nil

@@ -87,7 +87,9 @@ func (rs *reads) listFollowers(r *request) {
 		}
 		progress := map[*configsvc.Follower]*api.FollowerProgress{}
 		for i, f := range all {
-			res.Followers[i] = api.FollowerProgress{Follower: f.Follower, Owed: owed[f].Stores}
+			res.Followers[i] = api.FollowerProgress{
+				Follower: f.Follower, Owed: owed[f].Stores, Unknown: owed[f].Unknown,
+			}
 			progress[f] = &res.Followers[i]
 		}
 		for row := range rs.heads.table.All() {
@@ -97,7 +99,7 @@ func (rs *reads) listFollowers(r *request) {
 				if !r.asker.Sees(row.Store) && !r.asker.Sees(api.ClusterStore) { // the user has lost its role
 					b.Lag, b.Parked = 0, 0
 				}
-				addProgress(progress[f], b, unsure(row))
+				addProgress(progress[f], b, row.Erasures > 0, unsure(row))
 				for range hidden[f.Name].In(row.Store, known.Origin) {
 					progress[f].Shared = true
 				}
@@ -110,13 +112,15 @@ func (rs *reads) listFollowers(r *request) {
 	}), nil).read(rs, r)
 }
 
-func addProgress(p *api.FollowerProgress, b heads.Backlog, unsure bool) {
+func addProgress(p *api.FollowerProgress, b heads.Backlog, hasErasures, unsure bool) {
 	p.Covers, p.Lag, p.Parked = p.Covers+1, p.Lag+b.Lag, p.Parked+b.Parked
 	if b.Failing > 0 {
 		p.Failing++
 	}
 	if b.Owes {
 		p.Owed++
+	} else if hasErasures && !b.Follows && (p.Erasures || p.View) {
+		p.Unknown++
 	}
 	if unsure {
 		p.Unsure++
@@ -258,12 +262,16 @@ func (rs *reads) followersOf(
 		unknown = "the configuration cannot be read: " + err.Description
 	}
 	// The configuration knows nothing of a restore by a user who may not create stores.
-	if known = be.Config.Eraser.Standing(s.Name()); !known.Deleted.IsZero() && known.Deleted.Before(known.Origin) {
-		if restored, err := s.Machine.IsRestored(); restored || err != nil {
-			known.Origin = known.Deleted
-		}
+	known = be.Config.Eraser.Standing(s.Name())
+	if !known.Deleted.IsZero() && known.Deleted.Before(known.Origin) && mayBeRestored(s) {
+		known.Origin = known.Deleted
 	}
 	return all, known, unknown
+}
+
+func mayBeRestored(s *stores.Store) bool {
+	restored, err := s.Machine.IsRestored()
+	return restored || err != nil
 }
 
 // followersUnknown returns why the cluster cannot know the followers of patterns, or "".
@@ -304,7 +312,7 @@ func (rs *reads) addFollowers(ctx context.Context, s *stores.Store, q api.Erased
 		case listed && one.Reason == "" && (f.Erasures || !f.View):
 		case !f.Erasures || one.Reason != "":
 			one.State = api.FollowerUnknown
-		case len(res.Erasures) > 0 && s.Machine.LastPosition() == 0 && known.Origin.Before(known.Created):
+		case len(res.Erasures) > 0 && s.Machine.LastPosition() == 0 && mayBeRestored(s):
 			one.State, one.Reason = api.FollowerUnknown, "the store was restored without events; "+
 				"its followers are told of erasures once it has one"
 		case len(res.Erasures) == 0 || s.Machine.LastPosition() == 0:

@@ -54,6 +54,8 @@ func (co *configurator) finishUpgrade(
 		}
 		res.Steps = []string{
 			"the features of " + api.Version + " are turned on, and no node can go back to an earlier release",
+			"proofs of erasures wait for a view, feed or consumer of a pattern only once it has run from now on; " +
+				"start those that are stopped, and check quorate follower list",
 		}
 		if !q.Plan {
 			r.Level = configsvc.Level

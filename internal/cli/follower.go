@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"text/tabwriter"
 	"time"
 
@@ -43,6 +44,8 @@ func (c *followerListCmd) Run(e *env) error {
 					owed = "not followed"
 				} else if f.Rewound {
 					owed = "unknown"
+				} else if f.Unknown > 0 {
+					owed = strings.TrimPrefix(owed+", unknown in "+english.Count(f.Unknown, "store"), "0, ")
 				}
 				fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%d\t%s\t%d\t%d\t%s\t%s\t%s\t%s\n", f.Name, f.Stores, kind,
 					shell.Cell(cmp.Or(f.User, "-")),
@@ -101,6 +104,10 @@ func (c *followerDeleteCmd) Run(e *env) error {
 			if f.Owed > 0 {
 				fmt.Fprintf(w, "it owed erasures in %s, so its destination may keep erased data\n",
 					english.Count(f.Owed, "store"))
+			}
+			if f.Unknown > 0 {
+				fmt.Fprintf(w, "it was not told of erasures in %s, so its destination may keep erased data\n",
+					english.Count(f.Unknown, "store"))
 			}
 		})
 	})

@@ -242,6 +242,9 @@ func (c *streamErasedCmd) Run(e *env) error {
 		if c.Followers && res.Followers != nil {
 			erasure.WarnOfUnlisted(e.ctx, e.stderr, cl.Store(c.Store), c.Timeout)
 		}
+		if c.Stream == "" && !deleted {
+			erasure.WarnOfDeleted(e.ctx, e.stderr, cl, res, c.Timeout)
+		}
 		err = cmp.Or(c.print(e, res, func(w *tabwriter.Writer) { erasure.PrintList(w, res, deleted) }), err)
 		if err != nil || c.Wait == 0 && !c.Followers {
 			return err

@@ -60,6 +60,23 @@ func AwaitDeleted(
 	return found
 }
 
+// WarnOfDeleted warns if a deleted store of the name has an erasure that the proof of all erasures lacks.
+func WarnOfDeleted(
+	ctx context.Context, w io.Writer, cl *client.Client, proof *api.ErasedResponse, timeout time.Duration,
+) {
+	earlier := AwaitDeleted(ctx, cl, proof.Store, "", Patience{Timeout: timeout})
+	covered := make(map[string]bool, len(proof.Erasures))
+	for _, x := range proof.Erasures {
+		covered[string(x.Hash[:])] = true
+	}
+	isUncovered := func(x api.Erasure) bool { return !covered[string(x.Hash[:])] }
+	if earlier != nil && slices.ContainsFunc(earlier.Erasures, isUncovered) {
+		fmt.Fprintf(w, "quorate: not checked: the erasures of incarnation %d of %s, which is deleted, and whose "+
+			"followers may have missed them; name a stream, or run quorate store erase --deleted %[2]s\n",
+			earlier.Incarnation, proof.Store)
+	}
+}
+
 func await(ctx context.Context, s *client.Store, r api.ErasedRequest, p Patience) (*api.ErasedResponse, error) {
 	ask := func(r api.ErasedRequest) (*api.ErasedResponse, error) {
 		ctx, cancel := context.WithTimeout(ctx, p.Timeout)

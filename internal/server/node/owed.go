@@ -39,6 +39,9 @@ func (o *owedErasures) all() []overview.UnackedErasure {
 		owed, _ := config.Eraser.Owed(all)
 		o.list, o.at = o.ofStreams(all), time.Now()
 		for f, owing := range owed {
+			if owing.Stores == 0 {
+				continue
+			}
 			since := slices.MaxFunc([]time.Time{owing.Oldest.Time, f.Created}, time.Time.Compare)
 			o.list = append(o.list,
 				overview.UnackedErasure{Store: owing.Oldest.Store, Subscription: f.Name, Since: since})

@@ -1,10 +1,13 @@
 package cluster
 
 import (
+	"encoding/json"
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
 
+	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/test/e2e"
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
@@ -126,4 +129,85 @@ func TestARestoredClusterSkipsNoErasureOfAStream(t *testing.T) {
 		quorate $NEW subscription create t-3 mailer --ack-wait 100ms
 		nats $NEW req --timeout 1m es.t-3.write.subscription.fetch.mailer '{"erasures":true,"wait_ms":40000}'`,
 		"$erased")
+}
+
+// consumes has the consumer crm of the pattern acknowledge what it gets, until it has got the event.
+func (p restoredProofs) consumes(server, pattern, store, typ string) {
+	p.T.Helper()
+	testcluster.Eventually(p.T, "crm gets "+typ+" of "+store, func() error {
+		var page api.FetchResponse
+		out := p.Paste(fmt.Sprintf(`nats %s req --raw --timeout 1m es.cluster.write.fetch.crm `+
+			`'{"stores":%q,"erasures":true,"config":{"ack_wait_ms":2000},"wait_ms":1000}'`, server, pattern))
+		if err := json.Unmarshal([]byte(out), &page); err != nil {
+			return err
+		}
+		missing := fmt.Errorf("it gets %s", out)
+		for _, e := range page.Events {
+			acked := p.Paste(fmt.Sprintf(`nats %s req --raw --timeout 1m es.cluster.write.ack.crm '{"receipts":[%q]}'`,
+				server, e.Receipt))
+			if e.Store == store && e.Type == typ && strings.Contains(acked, `"done":1`) {
+				missing = nil
+			}
+		}
+		return missing
+	})
+}
+
+// TestAStoreThatIsRestoredAfterItsPredecessorWasDropped: the consumer has forgotten both.
+func TestAStoreThatIsRestoredAfterItsPredecessorWasDropped(t *testing.T) {
+	p := startRestoredProofs(t)
+	p.Paste("quorate store erase t-2; quorate store create t-2; quorate append t-2 q Later 1")
+	p.consumes("", "t-*", "t-2", "Later")
+	p.PasteSaying(`quorate backup --all dir; mv dir/t-2/*.backup .
+		quorate $NEW restore --all dir 2>&1 || true`, "NOT RESTORED")
+	p.consumes("$NEW", "t-*", "t-2", api.DroppedType)
+	p.PasteSaying("mv *.backup dir/t-2; quorate $NEW restore --all dir 2>&1", "consumer crm begins again")
+	p.consumes("$NEW", "t-*", "t-2", "Later")
+}
+
+func TestALaterRunOfARestoreUndoesNoStartOver(t *testing.T) {
+	p := startRestoredProofs(t)
+	p.Paste("quorate append t-2 q Last 1")
+	p.consumes("", "t-*", "t-2", "Last")
+	p.Paste(`quorate backup --all dir; quorate $NEW restore --all dir --stores t-1
+		quorate $NEW subscription delete 't-*' crm`)
+	p.consumes("$NEW", "t-*", "t-1", "T")
+	p.PasteSaying("quorate $NEW restore --all dir 2>&1", "store t-2: consumer crm begins again")
+	p.consumes("$NEW", "t-*", "t-2", "Last")
+}
+
+func TestAConsumerOfAnotherPatternGetsAllOfACopy(t *testing.T) {
+	p := startRestoredProofs(t)
+	p.consumes("", "t-*", "t-1", "T")
+	p.Paste("quorate store copy t-1 staging-1")
+	p.consumes("", "staging-*", "staging-1", "T")
+}
+
+// TestAStoreThatIsRestoredEmptyProvesNothing: the consumer has had the erased stream in the old cluster.
+func TestAStoreThatIsRestoredEmptyProvesNothing(t *testing.T) {
+	p := startRestoredProofs(t)
+	p.PasteSaying(`quorate store create t-3; nats `+fetchAsCRM+
+		`quorate backup --all log --keep-for 1d; date '+%F %T.%6N' > then
+		quorate append t-3 ann T 1; quorate stream erase t-3 ann; quorate backup --all log
+		quorate $NEW restore --all log --up-to "$(cat then)"; quorate $NEW follower list
+		quorate $NEW stream erased t-3 ann --followers || echo it fails`,
+		"unknown in 1 store", "restored without events", "it fails")
+}
+
+func TestErasuresThatAFollowerIsNotToldOf(t *testing.T) {
+	p := startRestoredProofs(t)
+	p.consumes("", "t-*", "t-2", "T")
+	p.PasteSaying(`quorate stream erase t-2 p --wait 0s; quorate store delete t-2
+		quorate store create t-2; quorate append t-2 q Later 1
+		quorate stream erased t-2 2>&1`, "not checked: the erasures of incarnation 1")
+	p.consumes("", "t-*", "t-2", "Later")
+	p.Paste("quorate store erase --deleted t-2 --wait 0s")
+	testcluster.Eventually(t, "the list shows the erasure", func() error {
+		out := p.Paste(`nats req es.cluster.write.fetch.crm '{"stores":"t-*","erasures":true}'; quorate follower list`)
+		if !strings.Contains(out, "unknown in 1 store") {
+			return errors.New(out)
+		}
+		return nil
+	})
+	p.PasteSaying("quorate follower delete crm", "not told of erasures in 1 store")
 }
