@@ -26,12 +26,8 @@ func (a *applier) duplicate(c *Append) (dup *AppendResult, refused *api.Error, e
 	for i := range c.Events {
 		e := &c.Events[i]
 		position, rec, err := ids.find(i)
-		if err == nil { // nothing is written once an event is found, so replicas need not agree on this cost
-			err = ids.work.spend(rec.steps())
-		}
 		if errors.Is(err, errSpent) {
-			return nil, api.ErrTooLarge.With("the store has events with the ids of this append, and they are too "+
-				"large to compare at once; nothing was written; send at most %d of these events in an append", i), nil
+			return nil, tooLargeToCompare(i), nil
 		} else if err != nil {
 			return nil, nil, err
 		}
@@ -66,6 +62,8 @@ func (a *applier) duplicate(c *Append) (dup *AppendResult, refused *api.Error, e
 			return nil, conflict(e, stream, rec.version, "which does not follow the event before it"), nil
 		case !rec.same(e, rec.version < s.first):
 			return nil, conflict(e, stream, rec.version, "with another type or other data"), nil
+		case ids.work.spend(rec.steps()) != nil: // nothing is written anyway, so replicas need not agree on this
+			return nil, tooLargeToCompare(i), nil
 		}
 		c.result(results, i, rec.version, position)
 	}
@@ -85,6 +83,11 @@ func (a *applier) duplicate(c *Append) (dup *AppendResult, refused *api.Error, e
 		FirstVersion: first.version, Version: first.version + n - 1, FirstPosition: firstPosition,
 		Position: lastPosition, Duplicate: true,
 	}, nil, nil
+}
+
+func tooLargeToCompare(most int) *api.Error {
+	return api.ErrTooLarge.With("the store has events with the ids of this append, and they are too large to "+
+		"compare at once; nothing was written; send at most %d of these events in an append", most)
 }
 
 func conflict(e *EventRecord, stream string, version uint64, what string) *api.Error {

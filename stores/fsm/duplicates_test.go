@@ -48,6 +48,13 @@ func TestTheSearchForIDsIsBounded(t *testing.T) {
 	if r := mustApply(t, f, cmd("large", api.ExpectAny, ids[:most]...))[0]; !r.Duplicate {
 		t.Errorf("as many as the error allows: %+v", r)
 	}
+	other := cmd("other", api.ExpectAny, "foreign")
+	other.Events[0].Data = make([]byte, 1<<19)
+	mustApply(t, f, other)
+	retry.Events[most] = ev("foreign")
+	if r := apply(t, f, retry)[0]; !refusedAs(r.Err, api.ErrEventIDConflict) {
+		t.Errorf("the size of another stream's event decides the error: %+v", r)
+	}
 
 	refused("other events with those ids", apply(t, f, fromSources(ids...))[0])
 	if r := applyDowngraded(t, f, fromSources(ids...)); r.Err != nil || r.Duplicate {
