@@ -52,7 +52,7 @@ type Append struct {
 	Of         []int           // with Others: the stream of each event, 0 for Stream and i for Others[i-1]
 	Conditions []api.Condition // checked against the state before the append
 
-	Confined bool // its events are compared with no deleted event of another stream; see idSearch.find
+	Confined bool // its CloudEvents are compared with no plain event of another stream; see idSearch.find
 }
 
 // Kind returns the lowest kind of command that can express the append.

@@ -3,6 +3,7 @@ package fsm
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/quorate/quorate/api"
 )
@@ -109,7 +110,6 @@ type unsourced struct {
 	rec      record // a stub if the event is deleted, on every replica
 	source   string // in its metadata
 	stream   string
-	erased   bool
 }
 
 // find returns the stored event with the identity of the append's event i. The position is 0 if that was not written
@@ -118,11 +118,11 @@ type unsourced struct {
 // An event with a source is looked up first by source and id, and then by id alone, because a member that
 // does not support sources may have written it. If the stored event is deleted, replicas may have only its
 // id, the hash of its type and data, and its arrival time. The match is then decided by those, and an event
-// that happened long after that arrival counts as a different event. In a confined append, so does an event for another
-// stream, since the result would confirm a guess of the deleted data.
+// that happened long after that arrival counts as a different event. In a confined append, so does an event of another
+// stream, since the result would confirm a guess of the deleted data, or show the event's size.
 func (s *idSearch) find(i int) (position uint64, rec record, err error) {
 	e, is := &s.c.Events[i], &s.a.ids[i]
-	position, rec, err = s.a.lookup(is, s.a.hashes[i])
+	position, rec, err = s.a.lookup(is, s.a.hashes[i], nil)
 	if position > 0 || err != nil || !is.sourced {
 		return position, rec, err
 	}
@@ -132,7 +132,7 @@ func (s *idSearch) find(i int) (position uint64, rec record, err error) {
 	}
 	written := u.source == e.Source()
 	if u.rec.stub {
-		elsewhere := u.erased || u.stream != s.c.streamName(s.c.streamOf(i))
+		elsewhere := u.stream != s.c.streamName(s.c.streamOf(i))
 		written = !(s.c.Confined && elsewhere) && u.rec.same(e, true) &&
 			!(e.Timed && e.Happened > u.rec.time+clocksDiffer)
 	}
@@ -147,7 +147,11 @@ func (s *idSearch) byID(id string) (*unsourced, error) {
 	if u := s.unsourced[id]; u != nil {
 		return u, nil
 	}
-	position, rec, err := s.a.lookup(&identity{id: id}, hash64(id))
+	var skips func(uint64) (bool, error)
+	if s.c.Confined {
+		skips = s.isElsewhere
+	}
+	position, rec, err := s.a.lookup(&identity{id: id}, hash64(id), skips)
 	if position == 0 || err != nil {
 		return nil, err
 	}
@@ -159,7 +163,7 @@ func (s *idSearch) byID(id string) (*unsourced, error) {
 	if err != nil {
 		return nil, err
 	}
-	if u.erased = state.erasure > 0; rec.stub || rec.version < state.first {
+	if rec.stub || rec.version < state.first {
 		u.rec = rec.asStub()
 	} else {
 		u.source = rec.event.Source()
@@ -174,10 +178,37 @@ func (s *idSearch) byID(id string) (*unsourced, error) {
 	return u, s.work.spend(u.rec.steps())
 }
 
+// isElsewhere reports whether the event is in none of the append's streams. It unpacks nothing.
+func (s *idSearch) isElsewhere(position uint64) (bool, error) {
+	v, err := s.a.readTx(true)
+	if err != nil {
+		return false, err
+	}
+	stored, err := v.stored(position)
+	if err != nil {
+		return false, err
+	}
+	f, isPacked := frontOfReference(position, stored)
+	if !isPacked {
+		if _, f, err = decodeChecked(position, stored, true); err != nil {
+			return false, err
+		}
+	}
+	stream, err := v.name(f.stream)
+	return stream != s.c.Stream && !slices.Contains(s.c.Others, stream), err
+}
+
 // lookup returns the event with the identity, or position 0 when there is none. Events with the
-// same hash are read, and compared by identity.
-func (a *applier) lookup(want *identity, hash uint64) (position uint64, rec record, err error) {
+// same hash are read, and compared by identity, unless skips reports true for their position. skips may be nil.
+func (a *applier) lookup(
+	want *identity, hash uint64, skips func(position uint64) (bool, error),
+) (position uint64, rec record, err error) {
 	is := func(p uint64) (more bool, err error) {
+		if skips != nil {
+			if skipped, err := skips(p); skipped || err != nil {
+				return err == nil, err
+			}
+		}
 		value, err := a.record(p)
 		if err != nil {
 			return false, err

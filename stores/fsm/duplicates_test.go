@@ -57,6 +57,9 @@ func TestTheSearchForIDsIsBounded(t *testing.T) {
 	}
 
 	refused("other events with those ids", apply(t, f, fromSources(ids...))[0])
+	if _, conflict, err := f.Repeats(new(fromSources(ids...))); err != nil || !refusedAs(conflict, api.ErrTooLarge) {
+		t.Errorf("an append that is over a limit: %v, %v", conflict, err)
+	}
 	if r := applyDowngraded(t, f, fromSources(ids...)); r.Err != nil || r.Duplicate {
 		t.Errorf("what a member of 0.4.0 writes: %+v", r)
 	}
@@ -79,4 +82,34 @@ func TestAnIDOfManySourcesIsReadOnce(t *testing.T) {
 		ids[i] = "1"
 	}
 	mustApply(t, f, fromSources(ids...))
+}
+
+// The events of other streams must neither refuse the append of a token for streams, nor show it their size.
+func TestAConfinedAppendCountsNoOtherStream(t *testing.T) {
+	f, ids := withLargeMetadata(t)
+	c := fromSources(ids...)
+	c.Confined = true
+	mustApply(t, f, c)
+	c = fromSources(ids...)
+	c.Confined, c.Stream = true, "large"
+	for i := range c.Events {
+		c.Events[i].Metadata = []byte(`{"ce-source":"/other"}`)
+	}
+	if r := apply(t, f, c)[0]; !refusedAs(r.Err, api.ErrTooLarge) {
+		t.Errorf("the events of its own stream: %+v", r)
+	}
+}
+
+func TestAConditionUnpacksNoDeletedEvent(t *testing.T) {
+	f, ids := withLargeMetadata(t)
+	truncate(t, f, "large", uint64(len(ids)))
+	succeed(t, f.read(func(v *readTx) error {
+		w, types := work{left: conditionWork}, maxTypes
+		q := &api.Query{Items: []api.QueryItem{{Types: []string{"t"}}}}
+		position, err := v.last(q, 0, testTime, &w, &types, true)
+		if unpacked := v.disk.packed.memory.taken; position > 0 || unpacked > 0 {
+			t.Errorf("it finds position %d, and unpacks %d bytes", position, unpacked)
+		}
+		return err
+	}))
 }

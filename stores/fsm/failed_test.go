@@ -36,7 +36,7 @@ func TestNoFlushFollowsAFailedOne(t *testing.T) {
 	keep(1, "first")
 	f.turn.Lock() // blocks other flushes; the next would start on unlock
 	f.file.RLock()
-	err = f.flush()
+	err = f.flush(func() {})
 	ended := f.failure()
 	f.file.RUnlock()
 	f.turn.Unlock()

@@ -42,7 +42,8 @@ func (f *FSM) flushInTurn() error {
 	if clean, err := f.clean(); clean {
 		return err
 	}
-	defer f.slot()()
+	giveBack := f.slot()
+	defer giveBack()
 	release, err := f.acquireRoomy()
 	if errors.Is(err, ErrClosed) { // Close has already flushed
 		return nil
@@ -51,7 +52,7 @@ func (f *FSM) flushInTurn() error {
 		return err
 	}
 	defer release()
-	return f.flush()
+	return f.flush(giveBack)
 }
 
 // clean reports whether there is nothing to flush or the FSM has failed; in the second case it also returns
@@ -62,13 +63,13 @@ func (f *FSM) clean() (bool, error) {
 	return f.failed != nil || !f.dirty && f.frozen == nil, f.failed
 }
 
-// flush is Flush for callers that hold turn and file.
-func (f *FSM) flush() error {
+// flush is Flush for callers that hold turn and file. giveBack releases the slot.
+func (f *FSM) flush(giveBack func()) error {
 	f.flushing.Lock()
 	defer f.flushing.Unlock()
-	frozen, st, err := f.freeze()
+	frozen, st, err := f.freeze(giveBack)
 	if err == nil && frozen != nil {
-		err = f.flushFrozen(frozen, st)
+		err = f.flushFrozen(frozen, st, giveBack)
 	}
 	if err != nil {
 		f.end(err) // before the next flush can start, which would drop what this one failed to write
@@ -77,14 +78,14 @@ func (f *FSM) flush() error {
 }
 
 // flushFrozen writes the frozen memtable. flushing is held.
-func (f *FSM) flushFrozen(frozen *memtable, st state) error {
+func (f *FSM) flushFrozen(frozen *memtable, st state, giveBack func()) error {
 	if err := f.hook("frozen"); err != nil {
 		return err
 	}
 	if err := guard(func() error { return f.commit(frozen, st) }); err != nil {
 		return err // frozen stays: it is not on disk, and may be read
 	}
-	f.applying.Lock()
+	f.awaitBatch(giveBack)
 	f.mu.Lock()
 	f.frozen = nil
 	f.account(f.pending.Load(), 0)
@@ -100,8 +101,8 @@ func (f *FSM) flushFrozen(frozen *memtable, st state) error {
 }
 
 // freeze makes the active memtable the frozen one. It returns nil when everything is on disk.
-func (f *FSM) freeze() (*memtable, state, error) {
-	f.applying.Lock()
+func (f *FSM) freeze(giveBack func()) (*memtable, state, error) {
+	f.awaitBatch(giveBack)
 	defer f.applying.Unlock()
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -97,8 +97,8 @@ func (a *applier) expect(c *Append) (refused *api.Error, err error) {
 		switch {
 		case errors.Is(err, errSpent):
 			return api.ErrBadRequest.With("conditions[%d]: too many events after position %d have some of the "+
-				"types and tags and not all; read what you decide on, and give the position it was read at as after; "+
-				"nothing was written", i, cond.After), nil
+				"types and tags and not all, or its type_prefixes stand for more than %d types; read what you decide "+
+				"on, and give the position it was read at as after; nothing was written", i, cond.After, maxTypes), nil
 		case errors.Is(err, errManyTypes):
 			return api.ErrBadRequest.With("conditions[%d]: its type_prefixes stand for more types than the %d that an "+
 				"append may ask for until the cluster's upgrade is finished; name types, or use longer prefixes; "+

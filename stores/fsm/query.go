@@ -123,6 +123,9 @@ func (s *search) is(step uint64) (bool, error) {
 		return false, err
 	}
 	position := s.path.position(step)
+	if deleted, err := s.sight.isCutAt(position); deleted || err != nil {
+		return false, err
+	}
 	value, err := s.v.record(position)
 	if err != nil {
 		return false, err

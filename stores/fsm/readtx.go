@@ -220,22 +220,43 @@ func (s *visibility) hides(rec *record) (bool, error) {
 	if s.v.st.trimmed == 0 {
 		return false, nil
 	}
-	state, ok := s.known[rec.stream]
-	if !ok {
-		name, err := s.name(rec)
-		if err != nil {
-			return false, err
-		}
-		if state, err = s.v.streamState(name); err != nil {
-			return false, err
-		}
-		if s.known == nil {
-			s.known = make(map[uint64]streamState)
-		}
-		state.custom = nil
-		s.known[rec.stream] = state
+	state, err := s.stateOf(rec)
+	return err == nil && state.hides(rec.version, rec.time, s.now), err
+}
+
+func (s *visibility) stateOf(rec *record) (streamState, error) {
+	if state, ok := s.known[rec.stream]; ok {
+		return state, nil
 	}
-	return state.hides(rec.version, rec.time, s.now), nil
+	name, err := s.name(rec)
+	if err != nil {
+		return streamState{}, err
+	}
+	state, err := s.v.streamState(name)
+	if err != nil {
+		return streamState{}, err
+	}
+	if s.known == nil {
+		s.known = make(map[uint64]streamState)
+	}
+	state.custom = nil
+	s.known[rec.stream] = state
+	return state, nil
+}
+
+// isCutAt reports whether the event is packed, and precedes the first version of its stream. It unpacks nothing, since
+// a deleted event counts as one step whatever its size.
+func (s *visibility) isCutAt(position uint64) (bool, error) {
+	if s.v.st.trimmed == 0 {
+		return false, nil
+	}
+	stored, err := s.v.stored(position)
+	f, isPacked := frontOfReference(position, stored)
+	if err != nil || !isPacked {
+		return false, err
+	}
+	state, err := s.stateOf(&record{stream: f.stream})
+	return err == nil && f.version < state.first, err
 }
 
 // hidesAt is hides for a record that is not decoded yet. A restored store may contain stubs even if no

@@ -30,6 +30,9 @@ type Bounds struct {
 	// At twice this size appends should be refused (see Pressure), and at four times applying waits. It
 	// must be above 0.
 	Unflushed int64
+	// Overdue calls do once a flush has waited too long for a batch to be applied, unless stop is called first. The
+	// flush then continues without its slot, or a few stores with costly batches would hold them all. It may be nil.
+	Overdue func(do func()) (stop func() bool)
 }
 
 // NewShared returns a Shared that enforces the bounds across all FSMs that use it.
@@ -65,12 +68,23 @@ func (s *Shared) Slot() (done func()) {
 	return func() { <-s.slots }
 }
 
-// slot takes a flush slot, unless the FSM has no Shared, or has priority (Config.Prior).
+// slot takes a flush slot, unless the FSM has no Shared, or has priority (Config.Prior). done may be called again.
 func (f *FSM) slot() (done func()) {
 	if f.cfg.Shared == nil || f.cfg.Prior {
 		return func() {}
 	}
-	return f.cfg.Shared.Slot()
+	return sync.OnceFunc(f.cfg.Shared.Slot())
+}
+
+// awaitBatch locks applying. It gives the slot back if that is overdue.
+func (f *FSM) awaitBatch(giveBack func()) {
+	if f.applying.TryLock() {
+		return
+	}
+	if s := f.cfg.Shared; s != nil && s.bounds.Overdue != nil {
+		defer s.bounds.Overdue(giveBack)()
+	}
+	f.applying.Lock()
 }
 
 // Unflushed data takes memory, and must be reapplied after a crash. Each FSM limits its own (maxMemtable),

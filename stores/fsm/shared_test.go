@@ -161,6 +161,27 @@ func TestWaitingForASlotHoldsNothing(t *testing.T) {
 	}
 }
 
+func TestAFlushThatWaitsForACostlyBatchHoldsNoSlot(t *testing.T) {
+	overdue := make(chan func())
+	shared := NewShared(Bounds{Flushes: 1, Unflushed: 1 << 30, Overdue: func(do func()) func() bool {
+		overdue <- do
+		return func() bool { return false }
+	}})
+	busy, other := openShared(t, shared), openShared(t, shared)
+	apply(t, busy, cmd("s", -2, "a"))
+	apply(t, other, cmd("s", -2, "a"))
+	busy.applying.Lock()
+	flushed := make(chan error, 1)
+	go func() { flushed <- busy.Flush() }() // ends after the batch
+	(<-overdue)()
+	succeed(t, other.Flush())
+	busy.applying.Unlock()
+	succeed(t, <-flushed)
+	if len(shared.slots) != 0 || busy.unsynced() != 0 {
+		t.Errorf("%d slots are held, and %d bytes are not flushed", len(shared.slots), busy.unsynced())
+	}
+}
+
 // A flush that fails gives its slot back, and so does one that finds, when it has its slot, that
 // the machine has failed.
 func TestAFailedFlushGivesItsSlotBack(t *testing.T) {

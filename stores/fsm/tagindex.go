@@ -149,15 +149,13 @@ func (t *tagIndex) undo(last uint64) {
 		}
 		p.positions = p.positions[:n:n]
 		if n == 0 {
-			t.types = slices.DeleteFunc(slices.Clone(t.types), func(typ string) bool {
-				return slices.Contains(p.types, typ)
-			})
 			delete(t.byHash, hash)
 			for _, typ := range p.types {
 				delete(t.byType, typ)
 			}
 		}
 	}
+	t.types = slices.DeleteFunc(slices.Clone(t.types), func(typ string) bool { return t.byType[typ] == nil })
 }
 
 // chunk holds postings of one hash that are written together.

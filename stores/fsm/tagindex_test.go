@@ -253,3 +253,15 @@ func TestTagsOfOneHash(t *testing.T) {
 		t.Errorf("an event that the index lists under a tag that it does not have: %v, want %v", err, ErrDamaged)
 	}
 }
+
+func TestUndoForgetsOnlyTheTypesOfLaterEvents(t *testing.T) {
+	index := newTagIndex()
+	for i, typ := range []string{"kept", "undone", "kept", "other"} {
+		index.add(uint64(i+1), &EventRecord{Type: typ, Tags: []string{typ}})
+	}
+	index.undo(1)
+	if !slices.Equal(index.types, []string{"kept"}) || len(index.byType) != 1 || len(index.byHash) != 2 {
+		t.Errorf("the index has the types %q, %d of them with postings, and %d hashes",
+			index.types, len(index.byType), len(index.byHash))
+	}
+}

@@ -158,7 +158,7 @@ func (f *FSM) Repeats(c *Append) (repeats bool, conflict *api.Error, err error) 
 	f.applying.Lock()
 	defer f.applying.Unlock()
 	f.mu.RLock()
-	a := applier{f: f, st: f.state, o: f.active, frozen: f.frozen}
+	a := applier{f: f, st: f.state, o: f.active, frozen: f.frozen, upgraded: true} // no other replica has to agree
 	f.mu.RUnlock()
 	if a.o == nil {
 		a.o = newMemtable(a.st)

@@ -43,6 +43,7 @@ const (
 	// flushSlots is how many state files are synced at once, whatever caused the flush; the config store is
 	// not counted. More would not make a disk faster, and the log waits for each of them.
 	flushSlots = 4
+	batchWait  = 200 * time.Millisecond // see fsm.Bounds.Overdue
 
 	// unflushed is how many bytes the memtables of all stores hold before the largest are flushed at once.
 	// It is four full memtables, and what a disk writes in a few seconds. At twice as much appends are

@@ -43,7 +43,10 @@ type Host struct {
 // NewHost returns a host with the system's clock. measure returns the size of the data disk. reserve is how
 // many of its bytes are to stay free; 0 derives it from the disk's size, and a negative value disables it.
 func NewHost(node *raftnode.Node, measure func() (free, total uint64), reserve int64) *Host {
-	shared := fsm.NewShared(fsm.Bounds{Flushes: flushSlots, Unflushed: unflushed})
+	shared := fsm.NewShared(fsm.Bounds{
+		Flushes: flushSlots, Unflushed: unflushed,
+		Overdue: func(do func()) func() bool { return time.AfterFunc(batchWait, do).Stop },
+	})
 	return &Host{
 		Node: node, Shared: shared, Space: NewSpace(measure, reserve, shared.Unflushed),
 		Now: time.Now, Stamp: time.Now, Logger: slog.New(slog.DiscardHandler), Schemas: new(schema.Registry),
@@ -242,16 +245,16 @@ func (s *Replica) openMachine() (err error) {
 // is called.
 func (s *Replica) PauseWrites() (resume func()) { return s.batcher.pause() }
 
-// applyGrace is how long a closing replica continues to apply entries. Thousands of costly conditions can take minutes,
+// ApplyGrace is how long a closing replica continues to apply entries. Thousands of costly conditions can take minutes,
 // and the node's configuration waits for a deleted store to close.
-const applyGrace = 2 * time.Second
+const ApplyGrace = 2 * time.Second
 
 // StopWrites closes the Raft group, and waits until every write is answered. The state can still be
 // read. Close follows.
 func (s *Replica) StopWrites() error {
 	s.BeginClose(Stopping)
 	s.checks.allow(false)
-	defer time.AfterFunc(applyGrace, s.Machine.StopApplying).Stop()
+	defer time.AfterFunc(ApplyGrace, s.Machine.StopApplying).Stop()
 	err := s.Group.Close()
 	s.checks.running.Wait()
 	s.keySets.close()
