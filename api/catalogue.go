@@ -146,4 +146,6 @@ func (r *ConfigRestoreRequest) Check() *Error {
 type ConfigRestoreResponse struct {
 	Reply
 	Skipped []string `json:"skipped,omitempty"` // the names among Ended that the cluster had used already
+	// Again is true if a restore has finished earlier, so that consumers may have been told of erased stores.
+	Again bool `json:"again,omitempty"`
 }

@@ -135,6 +135,8 @@ type FollowerResponse struct {
 	// Twins counts the other followers that have the same name, an overlapping pattern, and another destination. The
 	// stores cannot tell them apart, so proofs of erasures show them all as FollowerUnknown.
 	Twins int `json:"twins,omitempty"`
+	// Allowed lists the patterns of the stores in which its user has the right to follow at present.
+	Allowed []string `json:"allowed,omitempty"`
 	// Others is set if another process of the follower may have been running within the last minute.
 	Others bool `json:"others,omitempty"`
 	New    bool `json:"new,omitempty"` // true if this report has registered the follower
@@ -159,7 +161,7 @@ type FollowerProgress struct {
 	Owed    int    `json:"owed,omitempty"`    // the number of stores, existing or erased, in which it owes an erasure
 	Parked  uint64 `json:"parked,omitempty"`  // the number of its parked events in all covered stores
 	Failing int    `json:"failing,omitempty"` // the number of stores with events that have failed and are still owed
-	// Unknown is the number of stores, existing or erased, with an erasure that it is not told of, and so may keep.
+	// Unknown is the number of stores, existing or erased, with an erasure that proofs show as FollowerUnknown.
 	Unknown int `json:"unknown,omitempty"`
 	// Shared is set if a follower that the list leaves out has the same name in one of its stores.
 	Shared bool `json:"shared,omitempty"`

@@ -270,16 +270,13 @@ func (r *restorer) run(ctx context.Context) error {
 // end also restarts the consumers that the backup names, if they lack its events. If that cannot be done now,
 // Store.restartConsumers does it a moment later.
 func (r *restorer) end(ctx context.Context) error {
-	restart, err := r.store.toRestart(ctx, &r.backup.Header, r.options)
-	if err != nil {
-		return err
-	}
 	sum := &r.backup.Summary
 	q := api.RestoreRequest{
 		Step: api.RestoreEnd, Events: sum.Events, Keys: sum.Keys,
-		EventsDigest: sum.EventsDigest, KeysDigest: sum.KeysDigest, Restart: restart,
+		EventsDigest: sum.EventsDigest, KeysDigest: sum.KeysDigest,
+		Restart: r.store.toRestart(ctx, &r.backup.Header, r.options),
 	}
-	_, err = r.step(ctx, q)
+	_, err := r.step(ctx, q)
 	// Compat 0.4.0: its nodes do not know the field.
 	if q.Restart != nil && (errors.Is(err, api.ErrFeature) || errors.Is(err, api.ErrBadRequest)) {
 		q.Restart = nil

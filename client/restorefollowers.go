@@ -126,25 +126,17 @@ func (s *Store) deleteRetired(
 	return rest, nil
 }
 
-// lastErasure returns the proof of the newest erasure of the store's name, or nil. It is empty if the store has another
-// name than the backup's.
-func (s *Store) lastErasure(ctx context.Context, h *BackupHeader) (*api.StoreErasedResponse, error) {
+// replaced returns nil if consumers may have the backup's events from a store of this name. Otherwise it returns the
+// proof of the erasure that has made them forget those, which is empty if the store has another name than the backup's.
+func (s *Store) replaced(ctx context.Context, h *BackupHeader, o RestoreOptions) (*api.StoreErasedResponse, error) {
 	if s.name != h.Store {
 		return new(api.StoreErasedResponse), nil
 	}
 	proof, err := s.client.StoreErased(ctx, s.name, api.StoreErasedRequest{ListOnly: true})
 	if errors.Is(err, api.ErrConfigNotFound) {
 		return nil, nil
-	}
-	return proof, err
-}
-
-// replaced returns nil if consumers may have the backup's events from a store of this name. Otherwise it returns the
-// proof of the erasure that has made them forget those, which is empty if the store has another name than the backup's.
-func (s *Store) replaced(ctx context.Context, h *BackupHeader, o RestoreOptions) (*api.StoreErasedResponse, error) {
-	proof, err := s.lastErasure(ctx, h)
-	if proof == nil || s.name != h.Store {
-		return proof, err
+	} else if err != nil {
+		return nil, err
 	}
 	// The incarnations of two clusters cannot be compared.
 	if cluster, err := s.client.clusterID(ctx); err != nil ||
@@ -164,30 +156,20 @@ func (s *Store) lacksEvents(consumer string, h *BackupHeader, proof *api.StoreEr
 }
 
 // toRestart returns the followers of patterns that the backup names, and that lack its events.
-func (s *Store) toRestart(ctx context.Context, h *BackupHeader, o RestoreOptions) (names []string, _ error) {
+func (s *Store) toRestart(ctx context.Context, h *BackupHeader, o RestoreOptions) (names []string) {
 	if len(h.Patterns) == 0 {
-		return nil, nil
+		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, askPatience)
 	defer cancel()
 	proof, _ := s.replaced(ctx, h, o) // restartConsumers asks again, and reports an error
-	lacking := o.Restart
-	if proof == nil && o.WholeCluster {
-		// If a run has finished without this store, its consumers were told again of its predecessor's erasure.
-		repeated, err := s.lastErasure(ctx, h)
-		if err != nil {
-			return nil, err
-		} else if repeated != nil {
-			lacking = slices.Concat(lacking, repeated.Followers)
-		}
-	}
 	for name := range h.Patterns {
-		if slices.Contains(lacking, name) || proof != nil && s.lacksEvents(name, h, proof) {
+		if slices.Contains(o.Restart, name) || proof != nil && s.lacksEvents(name, h, proof) {
 			names = append(names, name)
 		}
 	}
 	slices.Sort(names)
-	return names[:min(len(names), api.MaxFollowers)], nil
+	return names[:min(len(names), api.MaxFollowers)]
 }
 
 // restartConsumers deletes the subscriptions that a backup has brought for consumers of patterns, if those

@@ -242,9 +242,9 @@ func (f *viewFollower) send(ctx context.Context, r api.FollowerReport) error {
 		if res.Twins > 0 {
 			err = fmt.Errorf("another view %s of %s writes to another destination, so proofs of erasures show both "+
 				"as unknown; give one another name, or retire it with quorate follower delete", f.Name, r.Stores)
-		} else if store := f.job.readBeyond(&res.Follower); store != "" {
-			err = api.ErrForbidden.With("its user may read store %s, but not follow it, so proofs of erasures "+
-				"there do not wait for the view", store)
+		} else if store := f.job.readBeyond(res.Allowed); store != "" {
+			err = api.ErrForbidden.With("the view has read store %s, which its user may not follow, so proofs of "+
+				"erasures there may not wait for it", store)
 		}
 	}
 	f.last, f.sent, f.unsent = r, time.Now(), false
@@ -265,16 +265,18 @@ func (f *viewFollower) checkModel(res *api.FollowerResponse) {
 	}
 }
 
-// readBeyond returns a store that the view has read, and in which it does not count as a follower, or "". A view with a
-// Remote is stuck in such a store.
-func (j *viewJob) readBeyond(f *api.Follower) (first string) {
-	if j.Remote != nil || slices.Contains(f.Reach, "*") || slices.Contains(f.Reach, f.Stores) {
+// readBeyond returns a store that the view has read, and that its user may not follow, or "". allowed is as in
+// api.FollowerResponse. A view with a Remote is stuck in such a store.
+func (j *viewJob) readBeyond(allowed []string) (first string) {
+	if j.Remote != nil || allowed == nil || slices.Contains(allowed, "*") ||
+		slices.Contains(allowed, j.Stores.pattern) {
 		return ""
 	}
+	grant := api.Grant{Stores: allowed}
 	j.t.mu.Lock()
 	defer j.t.mu.Unlock()
 	for store, st := range j.t.stores {
-		if st.state.Position > 0 && (first == "" || store < first) && !f.Reaches(store) {
+		if st.state.Position > 0 && (first == "" || store < first) && !grant.Covers(store) {
 			first = store
 		}
 	}

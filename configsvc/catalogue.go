@@ -107,6 +107,10 @@ func (x Catalogue) Restore(ctx context.Context, r api.ConfigRestoreRequest) (*ap
 	if err := x.s.Catchup(ctx, api.ReadOptions{}); err != nil {
 		return nil, err
 	}
+	version, err := x.s.store.Load().LastVersion(originStream)
+	if res.Again = version > 0; err != nil {
+		return nil, api.AsError(err)
+	}
 	if r.Origin != "" {
 		if err := x.begin(ctx, r.Origin); err != nil {
 			return nil, err

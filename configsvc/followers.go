@@ -118,7 +118,7 @@ func (x *Followers) Report(
 	}
 	status.Mark = max(status.Mark, inherited)
 	f := newFollower(record, status)
-	res := &api.FollowerResponse{Type: api.TypeFollower, Follower: f.Follower}
+	res := &api.FollowerResponse{Type: api.TypeFollower, Follower: f.Follower, Allowed: by.Reach}
 	res.New = !record.Created.Before(began)
 	res.Others = time.Since(status.Others) < 2*api.FollowerReportEvery
 	all, err := x.All()

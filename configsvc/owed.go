@@ -50,6 +50,7 @@ type Standing struct {
 	Origin      time.Time // Created or, for a restored store, that of the oldest store of the name not erased by then
 	Deleted     time.Time // when the oldest store of the name was created that is deleted and not erased; zero if none
 	Exists      bool
+	Restored    bool    // the newest store was created for a backup
 	Erasure     Erasure // the zero value if no store of the name was erased
 }
 
@@ -65,7 +66,7 @@ func (x *Eraser) Standing(name string) (st Standing) {
 		if left := x.s.state.erasures.left[name]; len(left) > 0 {
 			st.Deleted = left[0].created
 		}
-		if len(e.sameAs) > 0 {
+		if st.Restored = len(e.sameAs) > 0; st.Restored {
 			st.Origin = cmp.Or(st.Deleted, e.created)
 			for was := &st.Erasure; was != nil && was.Time.After(e.created); was = was.earlier {
 				st.Origin = slices.MinFunc([]time.Time{st.Origin, was.Created}, time.Time.Compare)
@@ -129,7 +130,7 @@ func (x *Eraser) isOfView(store, name string) bool {
 type Owing struct {
 	Stores  int
 	Oldest  api.StoreErasure // of those
-	Unknown int              // further stores, of whose erasure it is not told
+	Unknown int              // further stores, for whose erasure its state is api.FollowerUnknown
 }
 
 // Owed returns the erased stores that each follower has yet to acknowledge.
@@ -145,7 +146,7 @@ func (x *Eraser) Owed(followers FollowerList) (map[*Follower]Owing, *api.Error) 
 		newest := x.Standing(name).Erasure
 		for f, e := range newest.concerning(followers) {
 			d := owed[f]
-			switch state, _ := a.stateOf(f, e); state {
+			switch state, _ := a.judge(followers, f, e); state {
 			case api.FollowerOwing:
 				if d.Stores++; d.Stores == 1 || e.Position < d.Oldest.Position {
 					d.Oldest = e.StoreErasure
@@ -175,19 +176,23 @@ func (a *acks) stateOf(f *Follower, e Erasure) (state, reason string) {
 	return api.FollowerOwing, ""
 }
 
+// judge is stateOf, with the reasons to doubt an acknowledgement.
+func (a *acks) judge(followers FollowerList, f *Follower, e Erasure) (state, reason string) {
+	state, reason = a.stateOf(f, e)
+	switch doubt := followers.Doubt(f, e.Store, e.Created); {
+	case doubt != "" && (state == api.FollowerDone || state == api.FollowerUnknown && f.Dropped):
+		return api.FollowerUnknown, doubt
+	case !f.View && f.heir.After(e.Time) && state == api.FollowerDone:
+		return api.FollowerUnknown, "a retired view of this name may have acknowledged in its place"
+	}
+	return state, reason
+}
+
 // awaited lists the followers that are not known to be done with the erasure.
 func (a *acks) awaited(followers FollowerList, newest Erasure) (list []api.ErasureFollower) {
 	for f, e := range newest.concerning(followers) {
 		one := api.ErasureFollower{Name: f.Name, View: f.View, Pattern: f.Stores}
-		one.State, one.Reason = a.stateOf(f, e)
-		if doubt := followers.Doubt(f, e.Store, e.Created); doubt != "" &&
-			(one.State == api.FollowerDone || one.State == api.FollowerUnknown && f.Dropped) {
-			one.State, one.Reason = api.FollowerUnknown, doubt
-		}
-		if !f.View && f.heir.After(e.Time) && one.State == api.FollowerDone {
-			one.State, one.Reason = api.FollowerUnknown,
-				"a retired view of this name may have acknowledged in its place"
-		}
+		one.State, one.Reason = a.judge(followers, f, e)
 		if one.State == api.FollowerOwing {
 			one.Since = e.Time
 		}

@@ -73,7 +73,7 @@ func (rs *reads) listFollowers(r *request) {
 		if err = cmp.Or(err, budget.TurnOf(ctx).Take(ctx)); err != nil {
 			return nil, err
 		}
-		hidden := map[string]configsvc.FollowerList{} // by name
+		everyone, hidden := all, map[string]configsvc.FollowerList{} // by name
 		all = slices.DeleteFunc(slices.Clone(all), func(f *configsvc.Follower) bool {
 			hide := f.User != r.asker.Name && !r.asker.Sees(api.ClusterStore)
 			if hide {
@@ -81,7 +81,7 @@ func (rs *reads) listFollowers(r *request) {
 			}
 			return hide
 		})
-		owed, err := s.Eraser.Owed(all)
+		owed, err := s.Eraser.Owed(everyone)
 		res := &api.FollowersResponse{
 			Type: api.TypeFollowers, Followers: make([]api.FollowerProgress, len(all)),
 		}
@@ -99,7 +99,11 @@ func (rs *reads) listFollowers(r *request) {
 				if !r.asker.Sees(row.Store) && !r.asker.Sees(api.ClusterStore) { // the user has lost its role
 					b.Lag, b.Parked = 0, 0
 				}
-				addProgress(progress[f], b, row.Erasures > 0, unsure(row))
+				addProgress(progress[f], b, unsure(row))
+				mayKeep := row.Erasures > 0 && (row.Position > 0 || known.Restored) && (f.Erasures || f.View)
+				if mayKeep && !b.Owes && (!b.Follows || everyone.Doubt(f, row.Store, known.Origin) != "") {
+					progress[f].Unknown++
+				}
 				for range hidden[f.Name].In(row.Store, known.Origin) {
 					progress[f].Shared = true
 				}
@@ -112,15 +116,13 @@ func (rs *reads) listFollowers(r *request) {
 	}), nil).read(rs, r)
 }
 
-func addProgress(p *api.FollowerProgress, b heads.Backlog, hasErasures, unsure bool) {
+func addProgress(p *api.FollowerProgress, b heads.Backlog, unsure bool) {
 	p.Covers, p.Lag, p.Parked = p.Covers+1, p.Lag+b.Lag, p.Parked+b.Parked
 	if b.Failing > 0 {
 		p.Failing++
 	}
 	if b.Owes {
 		p.Owed++
-	} else if hasErasures && !b.Follows && (p.Erasures || p.View) {
-		p.Unknown++
 	}
 	if unsure {
 		p.Unsure++

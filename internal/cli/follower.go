@@ -106,7 +106,8 @@ func (c *followerDeleteCmd) Run(e *env) error {
 					english.Count(f.Owed, "store"))
 			}
 			if f.Unknown > 0 {
-				fmt.Fprintf(w, "it was not told of erasures in %s, so its destination may keep erased data\n",
+				fmt.Fprintf(w, "it is not known to have followed erasures in %s, so its destination may keep "+
+					"erased data\n",
 					english.Count(f.Unknown, "store"))
 			}
 		})

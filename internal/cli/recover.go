@@ -109,6 +109,8 @@ func printLoss(w io.Writer, d *recovery.Decision) {
 		fmt.Fprintln(w, "- Writes that were never acknowledged may appear.")
 		fmt.Fprintln(w, "- Other events get the positions of lost ones. Rebuild the read models that consumers "+
 			"keep of these stores, which may still have the lost events.")
+		fmt.Fprintln(w, "- Proofs of erasures do not wait for a view, feed or consumer that only lost disks knew of, "+
+			"until it has run again. Check quorate follower list.")
 		fmt.Fprintln(w, "- The lost disks must never be started with their data again. "+
 			"Their nodes refuse to serve when they hear of this.")
 	}

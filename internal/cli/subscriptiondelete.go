@@ -91,7 +91,7 @@ func (c *subscriptionDeleteCmd) retire(e *env, cl *client.Client, followers []ap
 	defer cancel()
 	owing := 0
 	for _, f := range followers {
-		owing += f.Owed
+		owing += f.Owed + f.Unknown
 	}
 	if owing > 0 {
 		fmt.Fprintf(e.stderr, "quorate: note: the follower %s stays, since it owes erasures in %s; if it is out of "+

@@ -172,12 +172,19 @@ func (c *Cluster) restoreStore(ctx context.Context, s *Store) (_ *Opened, before
 	if err := c.target.admit(ctx, o, slices.Contains(c.Source.request.Stores, s.Name)); err != nil {
 		return nil, false, err
 	}
+	forgetful := c.target.mayHaveForgotten(&o.Backup.Header)
 	err = c.Client.Restore(ctx, s.Name, o.Backup, client.RestoreOptions{
 		NoVerify: c.NoVerify, Erased: o.Erased, WholeCluster: true, RestoredBefore: func() { before = true },
-		Restart: c.target.restartedIn(s.Name),
-		Subscriptions: func(restarted, _ []string) {
+		Restart: slices.Concat(forgetful, c.target.restartedIn(s.Name)),
+		Subscriptions: func(restarted, kept []string) {
 			for _, name := range restarted {
 				o.Warnings = append(o.Warnings, "consumer "+name+" begins again at the first event")
+			}
+			for _, name := range kept {
+				if !before && slices.Contains(forgetful, name) {
+					o.Warnings = append(o.Warnings, "warning: consumer "+name+" may have been told to forget the "+
+						"store, and keeps its position; recreate its subscription to have it read all events")
+				}
 			}
 		},
 		OptionDropped: func(option string, _ *api.Error) {

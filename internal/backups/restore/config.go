@@ -30,6 +30,16 @@ type target struct {
 	schemas   map[string]*api.SchemaPutRequest
 
 	restarted []api.Follower // the backup's consumers that were retired or started over here
+	again     bool           // an earlier run has finished
+}
+
+// mayHaveForgotten returns the consumers that may have been told here of the erasure of the store's predecessor. That
+// is held back only until a run finishes, with or without the store.
+func (t *target) mayHaveForgotten(h *client.BackupHeader) []string {
+	if t.again && slices.ContainsFunc(t.names[h.Store], func(l *archive.Life) bool { return !l.Erased.IsZero() }) {
+		return h.Followers
+	}
+	return nil
 }
 
 // restartedIn returns the names of the consumers whose positions in a store's backup are void.
@@ -131,12 +141,14 @@ func (c *Cluster) inspect(ctx context.Context) error {
 		return errors.New("this is the cluster that was backed up, and --all needs a new one; " + byItself)
 	}
 	origin := api.ConfigRestoreRequest{Origin: cmp.Or(c.result.Cluster, "unknown")}
-	if _, err := within(ctx, c.Timeout, c.Client.RestoreConfig, origin); errors.Is(err, api.ErrStoreNotEmpty) {
+	begun, err := within(ctx, c.Timeout, c.Client.RestoreConfig, origin)
+	if errors.Is(err, api.ErrStoreNotEmpty) {
 		refusal, _ := errors.AsType[*api.Error](err)
 		return fmt.Errorf("%s, and --all needs an empty one; check --server, or %s", refusal.Description, byItself)
 	} else if err != nil {
 		return err
 	}
+	t.again = begun.Again
 	for _, l := range s.LeftOut {
 		if t.has(l.Store) {
 			c.Warn("warning: store %s is left out as %s, but this cluster has one of that name; "+

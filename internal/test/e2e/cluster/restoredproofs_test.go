@@ -209,5 +209,15 @@ func TestErasuresThatAFollowerIsNotToldOf(t *testing.T) {
 		}
 		return nil
 	})
-	p.PasteSaying("quorate follower delete crm", "not told of erasures in 1 store")
+	p.PasteSaying("quorate subscription delete 't-*' crm 2>&1", "the follower crm stays")
+	p.PasteSaying("quorate follower delete crm", "not known to have followed erasures in 1 store")
+}
+
+func TestNoFollowerHasDataOfAStoreWithoutEvents(t *testing.T) {
+	p := startRestoredProofs(t)
+	out := p.Paste(`quorate store create t-3; nats ` + fetchAsCRM + `quorate stream metadata t-3 ann --max-count 5
+		quorate stream erase t-3 ann --followers; quorate follower list`)
+	if strings.Contains(out, "unknown") {
+		t.Error(out)
+	}
 }

@@ -133,6 +133,14 @@ func twoStreamsOfOneName(s *feedShop) {
 	s.use(newJetStream(s.T).Start().URL()).feedAll().Says("writes to another destination")
 	a.erase("x")
 	a.proves(s.name, api.FollowerUnknown)
+	testcluster.Eventually(s.T, "the list doubts both", func() error {
+		all, err := s.cl.Followers(s.Context())
+		all = slices.DeleteFunc(all, func(f api.FollowerProgress) bool { return f.Name != s.name })
+		if err == nil && (len(all) != 2 || all[0].Unknown != 1 || all[1].Unknown != 1) {
+			err = fmt.Errorf("it has %+v", all)
+		}
+		return err
+	})
 }
 
 // aDeniedSubjectIsRefused: waiting for an answer instead would hold up the other stores.
