@@ -301,8 +301,8 @@ func (l FollowerList) Doubt(f *Follower, store string, created time.Time) string
 	}) {
 		return "its destination was restored from a backup, and it needs its role back to repeat the erasures"
 	}
-	for other := range l.In(store, created) {
-		if f.IsTwin(other) {
+	for _, other := range l {
+		if f.IsTwin(other) && other.Counts(store, created) {
 			return "two destinations share this name, and either may have acknowledged; give one another name, " +
 				"and retire its old entry with quorate follower delete"
 		}

@@ -107,8 +107,7 @@ func (c *followerDeleteCmd) Run(e *env) error {
 			}
 			if f.Unknown > 0 {
 				fmt.Fprintf(w, "it is not known to have followed erasures in %s, so its destination may keep "+
-					"erased data\n",
-					english.Count(f.Unknown, "store"))
+					"erased data\n", english.Count(f.Unknown, "store"))
 			}
 		})
 	})
