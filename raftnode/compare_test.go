@@ -173,6 +173,8 @@ func TestCompare(t *testing.T) {
 		if m == odd {
 			want = Contradicted
 		}
+		// A follower that has dialled the other one before that was back does not try again at once.
+		eventually(t, m.name+" reaches the others", m.group.comparison.Complete)
 		if got, err := m.group.comparison.Judge(testContext(t), Place{At: 4}); got != want || err != nil {
 			t.Errorf("%s: %d %v, want %d", m.name, got, err, want)
 		}

@@ -213,18 +213,10 @@ func (m *Manager) Close() error {
 	m.mu.Lock()
 	m.cancel() // under mu, so that no step starts afterwards
 	m.mu.Unlock()
-	allOpen := func() []*Store {
-		return slices.DeleteFunc(m.openIn(readOnly, awake, joining, damaged), func(s *Store) bool {
-			return s.Name() == api.ConfigStore
-		})
-	}
-	defer time.AfterFunc(replica.ApplyGrace, func() { // for all at once, and maintenance may be waiting for a batch
-		for _, s := range allOpen() {
-			s.Machine.StopApplying()
-		}
-	}).Stop()
 	m.wg.Wait()
-	open := allOpen()
+	open := slices.DeleteFunc(m.openIn(readOnly, awake, joining, damaged), func(s *Store) bool {
+		return s.Name() == api.ConfigStore
+	})
 	errs, began := make([]error, len(open)), time.Now()
 	inParallel(open, func(i int, s *Store) { errs[i] = m.shutDown(s, time.Since(began) <= flushAtClose) })
 	return errors.Join(errs...)
