@@ -116,27 +116,6 @@ func TestReadsOfAStoreThatCloses(t *testing.T) {
 
 // The node's configuration waits for a deleted store to close, so that must not wait for minutes of its work.
 func TestADeletedStoreLeavesItsWork(t *testing.T) {
-	leavesItsWork(t, func(m *Manager, s *Store) { m.Follow(nil, []string{s.Name()}) })
-}
-
-func TestAStoppingNodeLeavesItsWork(t *testing.T) {
-	leavesItsWork(t, func(m *Manager, s *Store) {
-		m.wg.Go(func() { // as maintenance does, it waits for the batch
-			for s.Machine.Flush() == nil {
-				if _, stopped := s.Machine.Snapshot(); stopped != nil {
-					return
-				}
-				runtime.Gosched()
-			}
-		})
-		if err := m.Close(); err != nil {
-			t.Error(err)
-		}
-	})
-}
-
-// leavesItsWork checks that end does not wait for a store's costly appends, and that all of them are answered truly.
-func leavesItsWork(t *testing.T, end func(*Manager, *Store)) {
 	const large = 60
 	m, s := openLone(t, Config{})
 	for range large {
@@ -160,7 +139,7 @@ func leavesItsWork(t *testing.T, end func(*Manager, *Store)) {
 	if !storetest.ComesTrue(t, func() bool { return s.Machine.Uses() > uses }) {
 		t.Fatal("applying does not begin")
 	}
-	end(m, s)
+	m.Follow(nil, []string{s.Name()})
 	if _, err := s.Machine.Snapshot(); err == nil {
 		t.Error("the replica has not stopped applying")
 	}

@@ -70,6 +70,7 @@ var errStopped = errors.New("the replica has stopped applying entries")
 
 // StopApplying undoes the batch that is being applied, after its current command, and lets no other begin. As after a
 // failure, entries get nil results and no snapshot is taken, so they stay in the log. The state can still be flushed.
+// The Raft group must be closing, or the replica could be elected, and serve reads from its old state.
 func (f *FSM) StopApplying() { f.stopped.Store(true) }
 
 // applyBatch returns no results if the FSM has failed, earlier or during this call. The batch then has no effect.

@@ -12,9 +12,6 @@ import (
 // large events, and the store's other writes wait meanwhile. A retry of the largest append needs a tenth of it.
 const idWork = 20_000
 
-// steps returns the work of reading the record, beyond that of finding it.
-func (rec *record) steps() int { return (len(rec.event.Data) + len(rec.event.Metadata)) / recordWork }
-
 // duplicate checks whether the append was applied before: all its ids exist, in the same streams,
 // consecutively, with the same types and data. If so, it returns the original result, whatever the stream's
 // current version, so a retry is always safe. A partial match is refused, because writing it would lose or
@@ -28,7 +25,7 @@ func (a *applier) duplicate(c *Append) (dup *AppendResult, refused *api.Error, e
 		e := &c.Events[i]
 		position, rec, err := ids.find(i)
 		if errors.Is(err, errSpent) {
-			return nil, tooLargeToCompare(i), nil
+			return nil, a.tooLargeToCompare(i), nil
 		} else if err != nil {
 			return nil, nil, err
 		}
@@ -63,8 +60,8 @@ func (a *applier) duplicate(c *Append) (dup *AppendResult, refused *api.Error, e
 			return nil, conflict(e, stream, rec.version, "which does not follow the event before it"), nil
 		case !rec.same(e, rec.version < s.first):
 			return nil, conflict(e, stream, rec.version, "with another type or other data"), nil
-		case ids.work.spend(rec.steps()) != nil: // nothing is written anyway, so replicas need not agree on this
-			return nil, tooLargeToCompare(i), nil
+		case rec.version >= s.first && ids.spend(&rec) != nil:
+			return nil, a.tooLargeToCompare(i), nil
 		}
 		c.result(results, i, rec.version, position)
 	}
@@ -86,7 +83,11 @@ func (a *applier) duplicate(c *Append) (dup *AppendResult, refused *api.Error, e
 	}, nil, nil
 }
 
-func tooLargeToCompare(most int) *api.Error {
+// tooLargeToCompare refuses an append whose later events are not looked at. One of them may be an erased one.
+func (a *applier) tooLargeToCompare(most int) *api.Error {
+	if a.st.gone.Erasures > 0 {
+		a.st.gone.NamedAt = a.index
+	}
 	return api.ErrTooLarge.With("the store has events with the ids of this append, and they are too large to "+
 		"compare at once; nothing was written; send at most %d of these events in an append", most)
 }
@@ -172,10 +173,16 @@ func (s *idSearch) byID(id string) (*unsourced, error) {
 		s.unsourced = map[string]*unsourced{}
 	}
 	s.unsourced[id] = u
-	if !s.a.upgraded { // the append may still be written, and a member of 0.4.0 counts nothing
-		return u, nil
+	return u, s.spend(&u.rec)
+}
+
+// spend counts the reading of an event that is not deleted. All replicas must stop at the same event, and so
+// cannot count what some of them have scavenged.
+func (s *idSearch) spend(rec *record) error {
+	if !s.a.upgraded { // a member of 0.4.0 counts nothing
+		return nil
 	}
-	return u, s.work.spend(u.rec.steps())
+	return s.work.spend((len(rec.event.Data) + len(rec.event.Metadata)) / recordWork)
 }
 
 // isElsewhere reports whether the event is in none of the append's streams. It unpacks nothing.

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/hashicorp/raft"
+
 	"github.com/quorate/quorate/api"
 )
 
@@ -44,7 +46,9 @@ func TestTheSearchForIDsIsBounded(t *testing.T) {
 	}
 	retry := cmd("large", api.ExpectAny, ids...)
 	refused("duplicates", apply(t, f, retry)[0])
-	refused("duplicates during an upgrade", applyDowngraded(t, f, retry))
+	if r := applyDowngraded(t, f, retry); !r.Duplicate {
+		t.Errorf("what a member of 0.4.0 answers: %+v", r)
+	}
 	if r := mustApply(t, f, cmd("large", api.ExpectAny, ids[:most]...))[0]; !r.Duplicate {
 		t.Errorf("as many as the error allows: %+v", r)
 	}
@@ -65,11 +69,24 @@ func TestTheSearchForIDsIsBounded(t *testing.T) {
 	}
 }
 
-// Whether an append is written must not depend on what a replica has scavenged.
-func TestDeletedEventsDoNotBoundNewOnes(t *testing.T) {
+// The entry may have the data of an erased event, and must be scrubbed from the log.
+func TestAnAppendThatIsNotComparedMayNameAnErasure(t *testing.T) {
+	f, ids := withLargeMetadata(t)
+	mustApply(t, f, cmd("ann", api.ExpectAny, "secret"))
+	f.Apply(&raft.Log{
+		Index: f.state.applied + 1, Term: f.state.term, Data: EncodeBodies([]Body{ChangeBody(eraseOf("ann"))}),
+	})
+	r := apply(t, f, cmd("large", api.ExpectAny, append(ids, "secret")...))[0]
+	if !refusedAs(r.Err, api.ErrTooLarge) || f.Gone().NamedAt != f.state.applied {
+		t.Errorf("%+v at entry %d: %v", f.Gone(), f.state.applied, r.Err)
+	}
+}
+
+// The outcome of an append must not depend on what a replica has scavenged.
+func TestDeletedEventsDoNotCount(t *testing.T) {
 	f, ids := withLargeMetadata(t)
 	truncate(t, f, "large", uint64(len(ids)))
-	mustApply(t, f, fromSources(ids...))
+	mustApply(t, f, cmd("large", api.ExpectAny, ids...), fromSources(ids...))
 }
 
 func TestAnIDOfManySourcesIsReadOnce(t *testing.T) {
@@ -84,7 +101,7 @@ func TestAnIDOfManySourcesIsReadOnce(t *testing.T) {
 	mustApply(t, f, fromSources(ids...))
 }
 
-// The events of other streams must neither refuse the append of a token for streams, nor show it their size.
+// The events of other streams must neither refuse an append, nor show a token for streams their size.
 func TestAConfinedAppendCountsNoOtherStream(t *testing.T) {
 	f, ids := withLargeMetadata(t)
 	c := fromSources(ids...)

@@ -245,16 +245,16 @@ func (s *Replica) openMachine() (err error) {
 // is called.
 func (s *Replica) PauseWrites() (resume func()) { return s.batcher.pause() }
 
-// ApplyGrace is how long a closing replica continues to apply entries. Thousands of costly conditions can take minutes,
+// applyGrace is how long a closing replica continues to apply entries. Thousands of costly conditions can take minutes,
 // and the node's configuration waits for a deleted store to close.
-const ApplyGrace = 2 * time.Second
+const applyGrace = 2 * time.Second
 
 // StopWrites closes the Raft group, and waits until every write is answered. The state can still be
 // read. Close follows.
 func (s *Replica) StopWrites() error {
 	s.BeginClose(Stopping)
 	s.checks.allow(false)
-	defer time.AfterFunc(ApplyGrace, s.Machine.StopApplying).Stop()
+	defer time.AfterFunc(applyGrace, s.Machine.StopApplying).Stop()
 	err := s.Group.Close()
 	s.checks.running.Wait()
 	s.keySets.close()

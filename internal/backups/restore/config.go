@@ -36,10 +36,16 @@ type target struct {
 // mayHaveForgotten returns the consumers that may have been told here of the erasure of the store's predecessor. That
 // is held back only until a run finishes, with or without the store.
 func (t *target) mayHaveForgotten(h *client.BackupHeader) []string {
-	if t.again && slices.ContainsFunc(t.names[h.Store], func(l *archive.Life) bool { return !l.Erased.IsZero() }) {
-		return h.Followers
+	if !t.again || !slices.ContainsFunc(t.names[h.Store], func(l *archive.Life) bool { return !l.Erased.IsZero() }) {
+		return nil
 	}
-	return nil
+	names := slices.Clone(h.Followers)
+	for _, f := range t.followers { // one may have begun to follow erasures since the backup
+		if f != nil && f.Dropped && !f.View && api.MatchStore(f.Stores, h.Store) {
+			names = append(names, f.Name)
+		}
+	}
+	return names
 }
 
 // restartedIn returns the names of the consumers whose positions in a store's backup are void.
