@@ -100,7 +100,7 @@ func TestAViewFindsAStoreThatItReadsAndMayNotFollow(t *testing.T) {
 		api.Head{Store: "t-0", Incarnation: 1}, api.Head{Store: "t-1", Incarnation: 1, Position: 2},
 		api.Head{Store: "t-2", Incarnation: 1, Position: 2})
 	for reach, want := range map[string]string{"*": "", "t-*": "", "t*": "", "t-1": "t-2", "t-2": "t-1"} {
-		if got := tr.job.readBeyond([]string{reach}); got != want {
+		if got := tr.job.readBeyond(&api.FollowerResponse{Allowed: []string{reach}}); got != want {
 			t.Errorf("with a role for %s: %q, want %q", reach, got, want)
 		}
 	}

@@ -242,7 +242,7 @@ func (f *viewFollower) send(ctx context.Context, r api.FollowerReport) error {
 		if res.Twins > 0 {
 			err = fmt.Errorf("another view %s of %s writes to another destination, so proofs of erasures show both "+
 				"as unknown; give one another name, or retire it with quorate follower delete", f.Name, r.Stores)
-		} else if store := f.job.readBeyond(res.Allowed); store != "" {
+		} else if store := f.job.readBeyond(res); store != "" {
 			err = api.ErrForbidden.With("the view has read store %s, which its user may not follow, so proofs of "+
 				"erasures there may not wait for it", store)
 		}
@@ -265,18 +265,20 @@ func (f *viewFollower) checkModel(res *api.FollowerResponse) {
 	}
 }
 
-// readBeyond returns a store that the view has read, and that its user may not follow, or "". allowed is as in
-// api.FollowerResponse. A view with a Remote is stuck in such a store.
-func (j *viewJob) readBeyond(allowed []string) (first string) {
-	if j.Remote != nil || allowed == nil || slices.Contains(allowed, "*") ||
-		slices.Contains(allowed, j.Stores.pattern) {
+// readBeyond returns a store that the view has read, and that its user may not follow, or "". It omits one for which
+// the user has lost every role, since proofs there keep waiting. A view with a Remote is stuck in such a store.
+func (j *viewJob) readBeyond(res *api.FollowerResponse) (first string) {
+	if j.Remote != nil || res.Allowed == nil || slices.Contains(res.Allowed, "*") ||
+		slices.Contains(res.Allowed, j.Stores.pattern) {
 		return ""
 	}
-	grant := api.Grant{Stores: allowed}
+	allowed := api.Grant{Stores: res.Allowed}
 	j.t.mu.Lock()
 	defer j.t.mu.Unlock()
 	for store, st := range j.t.stores {
-		if st.state.Position > 0 && (first == "" || store < first) && !grant.Covers(store) {
+		isRead := st.list != 0 && !st.head.Dropped
+		if st.state.Position > 0 && (first == "" || store < first) && !allowed.Covers(store) &&
+			(isRead || !res.Reaches(store)) {
 			first = store
 		}
 	}

@@ -2,6 +2,7 @@ package sinks
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"maps"
@@ -11,6 +12,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/nats-io/nats.go"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
@@ -240,5 +243,38 @@ func TestAReportDuringARestore(t *testing.T) {
 			}
 			return nil
 		})
+	})
+}
+
+// TestAViewWarnsOfAStoreWhoseProofsOmitIt: a role that is lost is no such case.
+func TestAViewWarnsOfAStoreWhoseProofsOmitIt(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		s := newFeedShop(t, testcluster.Start(t, 1), "shop")
+		a, b, c := s.tenant("a", "x A 1"), s.tenant("b", "x A 2"), s.tenant("c", "x A 3")
+		kept := map[string]client.Progress{}
+		warningWith := func(grants ...api.Grant) error {
+			s.ok(s.cl.PutUser(s.Context(), "ann", api.UserPutRequest{
+				Tokens: []string{fmt.Sprintf("%x", sha256.Sum256([]byte("secret")))}, Grants: grants,
+			}))
+			cl := client.New(s.c.Connect(nats.UserInfo("ann", "secret")))
+			v := &client.Views{
+				Stores: cl.Across(s.all().name), Name: "sums", OnStuck: func(string, error) {},
+				Load: func(context.Context) (map[string]client.Progress, error) { return maps.Clone(kept), nil },
+				Apply: func(_ context.Context, batch client.StoreBatch) error {
+					kept[batch.Store] = client.Progress{Checkpoint: batch.To}
+					return nil
+				},
+			}
+			if err := v.CatchUp(e2e.Patiently(t)); !errors.As(err, new(*client.StuckError)) {
+				s.must(err)
+			}
+			return v.Status().ReportErr
+		}
+		s.must(warningWith(e2e.GrantOf(api.Writer, a.name, b.name)))
+		s.must(warningWith(e2e.GrantOf(api.Writer, a.name)))
+		err := warningWith(e2e.GrantOf(api.Writer, a.name), e2e.GrantOf(api.Reader, c.name))
+		if !errors.Is(err, api.ErrForbidden) || !strings.Contains(err.Error(), "has read store "+c.name) {
+			t.Errorf("the view's warning is %v", err)
+		}
 	})
 }
