@@ -56,7 +56,7 @@ func TestADoubtfulRequestSucceedsWithAWarning(t *testing.T) {
 			list := append([]string{}, value...)
 			return signer.narrow(role, jwt.MapClaims{"streams": []string{"s", "42", "-42"}, "types": "*", claim: list})
 		}
-		long := strings.Repeat("c", api.MaxTraceHeader+1)
+		long, long100K := strings.Repeat("c", api.MaxTraceHeader+1), strings.Repeat("c", 100<<10)
 		const appends = `{"appends":[{"stream":"s","events":[{"type":"A"}]}]}`
 		future := `{"from_time":"` + time.Now().Add(time.Hour).Format(time.RFC3339) + `"}`
 		cases := []struct{ token, path, headers, body, warning string }{
@@ -114,6 +114,8 @@ func TestADoubtfulRequestSucceedsWithAWarning(t *testing.T) {
 			{wide, "write.append.t", "", one(`"id":"x2"`), ""},
 			{narrow, "write.append.s", "", one(`"id":"x3"`), ""},
 			{narrow, "write.append.s", "", one(`"id":"x1","tags":["a"]},{"type":"A","id":"x3"`), "cannot be compared"},
+			{wide, "write.append.s", "Idempotency-Key: big", one(`"metadata":{"a":"` + long100K + `"}`), ""},
+			{wide, "write.append.s", "Idempotency-Key: big", one(`"metadata":{"a":""}`), "cannot be compared"},
 			{wide, "write.append.s", "", afterAPage("a"), ""},
 			{wide, "write.append.s", "", afterAPage("b"), "other tags"},
 			{wide, "write.metadata.s", "If-Match: *", "{}", "metadata does not change"},
