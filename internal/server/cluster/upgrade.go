@@ -44,10 +44,18 @@ func (d *Directory) Upgrade() *api.Upgrade {
 	return d.UpgradeOf(d.Members())
 }
 
-// HasOldPeers reports whether a member is known to run the previous release.
+// HasOldPeers reports whether a member runs the previous release, or may: this process has not heard of it, and the
+// upgrade is unfinished.
 func (d *Directory) HasOldPeers() bool {
-	u := d.Upgrade()
-	return u != nil && len(u.Old) > 0
+	if d.IsUpgraded() {
+		return false
+	}
+	members := d.Members()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return slices.ContainsFunc(d.disk.Plan.Recovery.left(members), func(id string) bool {
+		return id != d.cfg.ServerID && d.seen[id].hello.Level < configsvc.Level
+	})
 }
 
 // UpgradeOf returns the members that keep an upgrade from being finished. That includes members that are

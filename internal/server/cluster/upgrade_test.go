@@ -87,6 +87,19 @@ func TestNewFeaturesWaitForTheEndOfAnUpgrade(t *testing.T) {
 	}
 }
 
+// After a restart, a node that is paused or down may still lead stores with the previous release.
+func TestAPeerThatWasNotHeardMayBeOld(t *testing.T) {
+	d, receive := upgraded(t, nil)
+	receive(ofRelease("b~1", api.Version, configsvc.Level))
+	if !d.HasOldPeers() {
+		t.Error("c counts as upgraded before it is heard")
+	}
+	receive(ofRelease("c~1", api.Version, configsvc.Level))
+	if d.HasOldPeers() {
+		t.Error("a peer counts as old, although all are upgraded")
+	}
+}
+
 func TestPeersThatAreTooOld(t *testing.T) {
 	for _, row := range []struct {
 		version  string
