@@ -179,17 +179,6 @@ func checkUserVersion(name string, old *User, expected *int64) *api.Error {
 	return checkVersion("the record of user "+name, actual, expected)
 }
 
-func checkVersion(what string, actual int64, expected *int64) *api.Error {
-	if expected == nil || *expected == actual || *expected == api.ExpectAny ||
-		*expected == api.ExpectExists && actual != api.ExpectNoStream {
-		return nil
-	}
-	e := api.ErrWrongVersion.With("%s is at version %d, not %d; -1 means that it does not exist", what, actual,
-		*expected)
-	e.ActualVersion = &actual
-	return e
-}
-
 // changeUsers calls decide with the newest users, and appends the resulting event to the stream. Changes
 // are serialized, since whether one is allowed depends on other streams too. A mutex is enough because only
 // one node leads the config store.

@@ -306,28 +306,25 @@ func (s *Service) append(events []api.NewEvent, last []int64) (*Result, *api.Err
 }
 
 func checkExpected(name string, expected *int64, last int64, exists bool) *api.Error {
-	actual := last
 	if !exists {
-		actual = api.ExpectNoStream
+		last = api.ExpectNoStream
 	}
-	want := api.ExpectAny
-	if expected != nil {
-		want = *expected
-	}
-	ok := false
-	switch want {
-	case api.ExpectAny:
-		ok = true
-	case api.ExpectExists:
-		ok = exists
-	default:
-		ok = want == actual
-	}
-	if ok {
+	return checkVersion("the record of store "+name, last, expected)
+}
+
+// checkVersion refuses a change unless the record is as expected. actual is api.ExpectNoStream if there is none.
+func checkVersion(what string, actual int64, expected *int64) (e *api.Error) {
+	switch {
+	case expected == nil, *expected == actual, *expected == api.ExpectAny,
+		*expected == api.ExpectExists && actual != api.ExpectNoStream:
 		return nil
+	case actual == api.ExpectNoStream:
+		e = api.ErrWrongVersion.With("%s does not exist, and was expected to", what)
+	case *expected == api.ExpectNoStream:
+		e = api.ErrWrongVersion.With("%s is at version %d, and was expected not to exist", what, actual)
+	default:
+		e = api.ErrWrongVersion.With("%s is at version %d, not %d", what, actual, *expected)
 	}
-	e := api.ErrWrongVersion.With("the record of store %s is at version %d, not %d; -1 means that it does not exist",
-		name, actual, want)
 	e.ActualVersion = &actual
 	return e
 }
