@@ -21,7 +21,8 @@ import (
 func TestDeadlines(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		const soonEvery = 999 // every 999th event is due soon; those events lie in different streams
-		events := uint64(10_000)
+		const step = 10_000
+		events := uint64(step)
 		if e2e.Soaking {
 			events = api.MaxPostponed
 		}
@@ -59,6 +60,14 @@ func TestDeadlines(t *testing.T) {
 				}
 			}
 		})
+		for some := uint64(step); some < events; some += step { // however slow the machine is, the consumer advances
+			testcluster.Eventually(t, fmt.Sprint(some, " are postponed"), func() error {
+				if info, err := sub.Info(ctx); err != nil || info.Postponed < some {
+					return fmt.Errorf("%+v, %v", info, err)
+				}
+				return nil
+			})
+		}
 		testcluster.Eventually(t, "all are postponed", func() error {
 			if info, err := sub.Info(ctx); err != nil || info.Postponed != events || info.Lag != 0 {
 				return fmt.Errorf("%+v, %v", info, err)
