@@ -1,6 +1,7 @@
 package form
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -28,7 +29,7 @@ type Request struct {
 	Added   int    // set by decoding: the bytes that headers and the user's name add to the events
 	Warning string // set by decoding; see api.Reply
 	Afters  Afters // set by decoding
-	Key     string // set by decoding: the idempotency key of a single append
+	Key     string // the idempotency key of a single append; set by decoding, unless the leader is to apply it
 	events  int    // that were decoded
 }
 
@@ -103,6 +104,7 @@ func (r *Request) readAppend() (a *replica.Append, added int, _ *api.Error) {
 	m, to := r.Msg, r.Subject
 	stream := to.Name
 	h := Lower(m.Header)
+	r.Key = cmp.Or(h["nats-msg-id"], r.Key)
 	expected, err := expectedVersion(valuesOf(m.Header, "expected-version"))
 	if err != nil {
 		return nil, 0, err
@@ -140,7 +142,7 @@ func (r *Request) readAppend() (a *replica.Append, added int, _ *api.Error) {
 			return nil, 0, err
 		}
 		a.Events = []api.NewEvent{*e}
-		r.Warning = Join(ofData(e, h["content-type"]), ofTime(h["ce-time"]), ofType(h), ofBinary(e, h, m.Data))
+		r.Warning = Join(ofData(e, h["content-type"]), ofTime(h["ce-time"]), ofType(h), r.ofBinary(e, h, m.Data))
 		if mislabelled {
 			r.Warning = Join(r.Warning, warnMode)
 		}
@@ -181,7 +183,6 @@ func (r *Request) readAppend() (a *replica.Append, added int, _ *api.Error) {
 	r.Warning = Join(r.Warning, warningOfAppend(a.Events, h))
 	if id := h["nats-msg-id"]; id != "" {
 		identify(a.Events, id)
-		r.Key = id
 	}
 	return a, added, nil
 }

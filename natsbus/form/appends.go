@@ -67,9 +67,12 @@ func headersOfAppends(r *Request) (map[string]string, *api.Error) {
 	if _, err := forJetStream(h, r.Subject, nil); err != nil {
 		return nil, err
 	}
+	if _, keyed := h["nats-msg-id"]; keyed {
+		return nil, api.ErrBadRequest.With("Idempotency-Key or Nats-Msg-Id is about one append, and write.appends " +
+			"carries several; give each event an id instead, or use write.append; nothing was written")
+	}
 	for name := range h {
-		if name == "expected-version" || name == "nats-msg-id" || name == "tags" ||
-			strings.HasPrefix(name, "ce-") && !IsTraceAttribute(name) {
+		if name == "expected-version" || name == "tags" || strings.HasPrefix(name, "ce-") && !IsTraceAttribute(name) {
 			return nil, api.ErrBadRequest.With("header %s is about one append, and write.appends carries several; "+
 				"say it in each of appends, or use write.append; nothing was written", name)
 		}

@@ -332,7 +332,7 @@ func (r *Request) structuredEvent(payload []byte) (*api.NewEvent, *api.Error) {
 		}
 		switch name {
 		case "id":
-			e.ID, r.Warning = text, Join(r.Warning, ofID(raw))
+			e.ID, r.Warning = text, Join(r.Warning, r.ofID(raw))
 		case "type":
 			e.Type = text
 		case "specversion":

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/stores/replica"
@@ -23,8 +24,9 @@ func HasLabels(a *replica.Append) bool {
 // WarningOfDuplicate returns the warning for an append that the store has answered with the reply, or "". The store's
 // other writes wait for it, so its work must stay in proportion to the request, whatever the stored events have.
 //
-// Metadata counts only if keyed, which means that an idempotency key has given the ids. A key stands for a whole
-// request, while programs that choose ids are told to put into the metadata what differs between their tries.
+// Other metadata than a CloudEvent's attributes counts only if keyed, which means that an idempotency key has given the
+// ids. A key stands for a whole request, while programs that choose ids are told to put into the metadata what differs
+// between their tries.
 func WarningOfDuplicate(s *replica.Replica, a *replica.Append, reply any, keyed bool) string {
 	first, last := positionsOfDuplicate(reply)
 	if first == 0 || !keyed && !HasLabels(a) {
@@ -78,7 +80,20 @@ func (c *comparison) add(sent *api.NewEvent, stored *api.Event) {
 		return !agrees(attribute, a, b)
 	}
 	c.warning = Join(c.warning, If(differs("ce-time"), warnOtherTime), If(differs("ce-subject"), warnOtherSubject))
-	c.warning = Join(c.warning, If(c.keyed && !maps.EqualFunc(given, kept, sameJSON), warnOtherMetadata))
+	differences := warnOtherMetadata
+	if !c.keyed {
+		differences = warnOtherExtension
+		maps.DeleteFunc(given, mayDiffer)
+		maps.DeleteFunc(kept, mayDiffer)
+	}
+	c.warning = Join(c.warning, If(!maps.EqualFunc(given, kept, sameJSON), differences))
+}
+
+// mayDiffer reports whether an entry of the metadata is no attribute of a CloudEvent, or one that depends on the way
+// that the event has taken.
+func mayDiffer(key string, _ json.RawMessage) bool {
+	return !strings.HasPrefix(key, "ce-") || strings.HasPrefix(key, "ce-knative") || IsTraceAttribute(key) ||
+		key == "ce-specversion" || key == "ce-datacontenttype"
 }
 
 func hasAttribute(e *api.NewEvent) bool { return bytes.Contains(e.Metadata, []byte(`"ce-`)) }

@@ -105,8 +105,8 @@ func batchID(id string) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// TwinIDs returns the first ids that the message's id would have given, had there been several events instead of one,
-// or the reverse. The store cannot see that the two belong together. It returns nil if all events have their own ids.
+// TwinIDs returns ids that the message's id would have given to another number of events. The store cannot see that
+// the two appends belong together. It returns nil if all events have their own ids.
 func TwinIDs(events []api.NewEvent, id string) []string {
 	if id == "" {
 		return nil
@@ -117,7 +117,7 @@ func TwinIDs(events []api.NewEvent, id string) []string {
 	case len(events) == 1 && events[0].ID == id:
 		return []string{prefix + "0", prefix + "1"}
 	case len(events) > 1 && slices.ContainsFunc(events, isOfBatch):
-		return []string{id}
+		return []string{id, prefix + strconv.Itoa(len(events))}
 	}
 	return nil
 }

@@ -50,12 +50,13 @@ const (
 	warnNoTags = "the header Tags is used only for CloudEvents; put the tags into each event"
 
 	// A retry may differ too, and would be stored twice with a new id.
-	unlessRetry       = "; if this is no retry, give it a new id or key"
-	warnUncompared    = "the events were written before, and cannot be compared with these" + unlessRetry
-	warnOtherTags     = "the events were written before, with other tags, which stay" + unlessRetry
-	warnOtherTime     = "the events were written before, with another time, which stays" + unlessRetry
-	warnOtherSubject  = "the events were written before, with another subject, which stays" + unlessRetry
-	warnOtherMetadata = "the events were written before, by another user or with other metadata" + unlessRetry
+	unlessRetry        = "; if this is no retry, give it a new id or key"
+	warnUncompared     = "the events were written before, and cannot be compared with these" + unlessRetry
+	warnOtherTags      = "the events were written before, with other tags, which stay" + unlessRetry
+	warnOtherTime      = "the events were written before, with another time, which stays" + unlessRetry
+	warnOtherSubject   = "the events were written before, with another subject, which stays" + unlessRetry
+	warnOtherExtension = "the events were written before, with another extension, which stays" + unlessRetry
+	warnOtherMetadata  = "the events were written before, by another user or with other metadata" + unlessRetry
 
 	// WarnNoCause is for an append that is stored without its correlation or causation.
 	WarnNoCause = "an event is stored without its correlation or causation id, which is too long, " +
@@ -225,18 +226,18 @@ func ofType(h map[string]string) string {
 }
 
 // ofBinary returns the warning for what has become of the id and the body of a CloudEvent in binary mode, or "".
-func ofBinary(e *api.NewEvent, h map[string]string, body []byte) string {
+func (r *Request) ofBinary(e *api.NewEvent, h map[string]string, body []byte) string {
 	id, given := h["ce-id"]
-	return Join(If(given && id == "" && h["nats-msg-id"] == "", warnEmptyID),
+	return Join(If(given && id == "" && r.Key == "", warnEmptyID),
 		If(h["content-type"] == "" && len(e.Data) > 0 && body[0] <= ' ' && // two bytes of Protobuf can look like that
 			strings.Trim(string(e.Data), "0123456789") == "", warnSpaces))
 }
 
 // ofID returns the warning for the id of a CloudEvent in structured mode, or "". raw is its JSON.
-func ofID(raw []byte) string {
+func (r *Request) ofID(raw []byte) string {
 	switch {
 	case string(raw) == `""`:
-		return warnEmptyID
+		return If(r.Key == "", warnEmptyID)
 	case bytes.ContainsAny(raw[:1], "{[tf"):
 		return warnOddID
 	}

@@ -233,3 +233,15 @@ func (f *FSM) PositionOf(id, source string) (position uint64, err error) {
 	})
 	return position, err
 }
+
+// StreamAt returns the stream of the event at a position that PositionOf has returned, even if the event is deleted.
+func (f *FSM) StreamAt(position uint64) (stream string, err error) {
+	err = f.read(func(v *readTx) error {
+		at, err := v.front(position)
+		if err == nil {
+			stream, err = v.name(at.stream)
+		}
+		return err
+	})
+	return stream, err
+}

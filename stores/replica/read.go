@@ -434,16 +434,16 @@ func (s *reader) Event(ctx context.Context, r api.EventRequest) (*api.ReadRespon
 	}, nil
 }
 
-// HasID reports whether this replica knows of an event with the id and no source, in a stream of the append.
+// HasID reports whether this replica knows of an event with the id and no source, in a stream of the append. The event
+// may be deleted.
 func (s *reader) HasID(a *Append, id string) bool {
 	position, err := s.Machine.PositionOf(id, "")
 	if err != nil || position == 0 {
 		return false
 	}
-	page, err := s.Page(position-1, position, 1, nil)
-	return err == nil && len(page.Events) > 0 && slices.ContainsFunc(a.Events, func(e api.NewEvent) bool {
-		return cmp.Or(a.Stream, e.Stream) == page.Events[0].Stream
-	})
+	stream, err := s.Machine.StreamAt(position)
+	return err == nil &&
+		slices.ContainsFunc(a.Events, func(e api.NewEvent) bool { return cmp.Or(a.Stream, e.Stream) == stream })
 }
 
 // Types lists the types of the events that the store has had.

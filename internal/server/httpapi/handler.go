@@ -128,9 +128,6 @@ func (s *Server) serve(x *exchange, w http.ResponseWriter, r *http.Request) (err
 		}
 		defer decoded.free()
 		resume.narrow, resume.secret = x.caller.ofStreams(), s.cfg.Node.ClusterID()
-		if x.caller.ofStreams() && x.asked.Verb != "stream" && resume.isBare() {
-			x.warning = form.Join(x.warning, warnBareID)
-		}
 		var at *cursor
 		err = x.decode(len(payload), func() (err *api.Error) {
 			at, err = newCursor(x.asked, payload, resume)
@@ -143,7 +140,7 @@ func (s *Server) serve(x *exchange, w http.ResponseWriter, r *http.Request) (err
 		if r.Method == http.MethodHead {
 			return x.probe(w, r, at)
 		}
-		x.warning = form.Join(x.warning, form.WarningFor(&at.request, payload))
+		x.warning = form.Join(x.warning, at.warningOfStart(), form.WarningFor(&at.request, payload))
 		return x.follow(w, r, at, slotsFor(r, payload))
 	}
 	if resume.lastID != "" && (r.Header["Last-Event-Id"] == nil || follows(x.asked)) {

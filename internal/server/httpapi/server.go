@@ -59,7 +59,7 @@ type Node interface {
 	SpareDescriptors() int
 	// Has reports whether the store exists, as far as the node knows.
 	Has(store string) bool
-	// HasOldPeers reports whether another node runs the previous release.
+	// HasOldPeers reports whether another node may run the previous release.
 	HasOldPeers() bool
 	// CheckUpgraded refuses a feature until the cluster's upgrade is finished.
 	CheckUpgraded(feature string) *api.Error

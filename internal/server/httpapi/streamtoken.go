@@ -86,7 +86,8 @@ func (x *exchange) narrow(payload []byte) ([]byte, *api.Error) {
 	case "all", "query":
 		return x.narrowRead(payload)
 	case "append", "appends":
-		return x.narrowAppends(form.Request{Msg: m, Asked: x.subject, Subject: x.asked}, &decoded)
+		q := form.Request{Msg: m, Asked: x.subject, Subject: x.asked, Key: x.header.Get("nats-msg-id")}
+		return x.narrowAppends(q, &decoded)
 	}
 	return payload, nil
 }
@@ -219,6 +220,7 @@ func (c caller) mayAppend(typ string) bool {
 const maxTokenMetadata = 16 << 10
 
 func (x *exchange) checkEvent(e *api.NewEvent) *api.Error {
+	contentType := typeOfBytes(e)
 	switch c := x.caller; {
 	case form.NamesUser(e.Metadata):
 		return api.ErrForbidden.With("metadata %q is written by the cluster; nothing was written", api.MetadataUser)
@@ -227,9 +229,13 @@ func (x *exchange) checkEvent(e *api.NewEvent) *api.Error {
 	case len(e.Metadata) > maxTokenMetadata:
 		return api.ErrTooLarge.With("an event has %d bytes of metadata; a token for streams allows %d; "+
 			"nothing was written; put more into the data", len(e.Metadata), maxTokenMetadata)
-	case announcesEvent(e): // Compat 0.4.0: its leaders and feeds publish that type, and the data then forges an event
+	// Compat 0.4.0: its leaders and feeds publish that type, and the data then forges an event.
+	case form.AnnouncesEvent(contentType):
 		return api.ErrForbidden.With("with a token for streams, the data cannot have the content type of a " +
 			"CloudEvent; nothing was written; send the inner event by itself")
+	case len(e.DataBase64) > 0 && form.IsJSON(contentType): // consumers of live events and feeds would decode it
+		return api.ErrBadRequest.With("with a token for streams, data_base64 cannot have the content type of JSON; " +
+			"nothing was written; send JSON in UTF-8 as data, or give the bytes another content type")
 	case c.missesStreams() && len(e.Metadata) > 0:
 		err := x.server.cfg.Node.CheckUpgraded("an event with a source, from a token that names streams,")
 		if err != nil && hasSource(e) {
@@ -243,9 +249,13 @@ func (x *exchange) checkEvent(e *api.NewEvent) *api.Error {
 	return nil
 }
 
-func announcesEvent(e *api.NewEvent) bool {
+// typeOfBytes returns the content type with which the event is published if its data is bytes.
+func typeOfBytes(e *api.NewEvent) string {
+	if len(e.Metadata) == 0 {
+		return "application/octet-stream"
+	}
 	stored := api.Event{Metadata: e.Metadata}
-	return len(e.Metadata) > 0 && form.AnnouncesEvent(stored.CloudAttributes("")["datacontenttype"])
+	return stored.CloudAttributes("")["datacontenttype"]
 }
 
 func hasSource(e *api.NewEvent) bool {

@@ -10,6 +10,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/nats-io/nats.go"
 
@@ -34,8 +35,7 @@ const (
 	warnOddKey   = "the idempotency key seems to be a missing value, so different requests may count as duplicates"
 	warnOldKey   = "until the cluster's upgrade is finished, this write does not use the idempotency key, " +
 		"so a retry may take effect twice"
-	warnOldMatch = "a node of 0.4.0 ignores this precondition, or holds If-Match for a deleted stream; " +
-		"until all nodes are upgraded, send Expected-Version"
+	warnOldMatch = "a node of 0.4.0 ignores this precondition; until all nodes are upgraded, send Expected-Version"
 	warnIDName   = "a header that seems to have the event's id or an attribute is ignored; name it as in ce-id"
 	warnOldEvent = "while a node runs 0.4.0, a CloudEvent may be read by that release's rules, " +
 		"which differ for lists of tags, spaces and %, and check no expected_version; " +
@@ -52,7 +52,9 @@ const (
 	warnNoLength     = "the request has a content type, but no Content-Length, so it has no body"
 	warnProxiedFetch = "with ack none, events count as acknowledged once the proxy has them, and are lost if it " +
 		"cannot pass them on; use a subscription with acknowledgements"
-	warnRepeated = "a field is given twice with different values, and only the last counts"
+	warnRepeated    = "a field is given twice with different values, and only the last counts"
+	warnNullVersion = "an expected_version of null checks nothing, and JavaScript writes NaN as null; " +
+		"leave it out, or send -2"
 
 	warnList     = "a comma or a bracket is part of a name; repeat the parameter for each name, or send a JSON list"
 	warnContains = "a value of contains is one text, even if it is JSON; repeat the parameter for each text"
@@ -61,7 +63,10 @@ const (
 	warnFlag     = "a flag without a value is true; write =true or =false"
 
 	warnBareID = "the id does not say which streams were followed, so earlier events of streams that the token has " +
-		"gained are skipped; follow with the parameter history"
+		"gained are skipped; resume with an id that you have received with the parameter history"
+	warnZeroID  = "the last event id 0 skips version 0; before the first message, send no id, or 0-0"
+	warnFromNow = "from_time also leaves out later events whose own time is earlier; to follow from the end, " +
+		"begin after the last_position or last_version of a read"
 	warnRemoved = "events at which the stream was to continue have been removed"
 	warnMissing = "the stream that was to continue does not exist; if it was deleted, its remaining events are skipped"
 	warnForever = "the stream was erased or deleted forever, so no event will come"
@@ -180,11 +185,31 @@ func (x *exchange) warningOfWrite(r *http.Request, payload []byte) string {
 		form.If(x.asked.Class == api.ClassSubmit && x.header[form.MayRepeat] != nil && !hasKey &&
 			!bytes.Contains(payload, []byte(`"request_id"`)), form.WarnNoKey),
 		form.If(x.header["nats-msg-id"] != nil && x.mayIgnoreKey(), warnOldKey),
+		form.If(h["Sec-Fetch-Mode"] != nil && x.header["ce-type"] == nil && hasNullVersion(payload), warnNullVersion),
 		x.warningOfOldPeers(h, payload))
 	for name := range h {
 		warning = form.Join(warning, x.warningOfHeader(h, name, hasKey), form.If(isIdleCondition(name), warnCondition))
 	}
 	return warning
+}
+
+// hasNullVersion reports whether the request, or one of its appends or changes, has an expected_version of null. Only
+// JavaScript's fetch is warned of that, since encoders in other languages write null for each field that is not set.
+func hasNullVersion(payload []byte) bool {
+	if !bytes.Contains(payload, []byte(`"expected_version":null`)) {
+		return false
+	}
+	type expectation struct {
+		Version json.RawMessage `json:"expected_version"`
+	}
+	var given struct {
+		expectation
+		Appends, Changes [api.MaxAppends]expectation // a slice would grow with a request that is too large
+	}
+	_ = json.Unmarshal(payload, &given) // the write reports an error
+	isNull := func(e expectation) bool { return string(e.Version) == "null" }
+	return isNull(given.expectation) || slices.ContainsFunc(given.Appends[:], isNull) ||
+		slices.ContainsFunc(given.Changes[:], isNull)
 }
 
 func (x *exchange) warningOfHeader(h http.Header, name string, hasKey bool) string {
@@ -259,6 +284,15 @@ func warn(reply http.Header, warning string) {
 	if warning != "" {
 		reply.Set(api.HeaderWarning, warning)
 	}
+}
+
+// warningOfStart returns the warnings for the place at which the client has asked to begin, or "".
+func (c *cursor) warningOfStart() string {
+	const recent = time.Minute
+	q := &c.request
+	return form.Join(form.If(c.narrow && !c.byVersion && c.isBare(), warnBareID),
+		form.If(c.zero && c.byVersion && *q.From == 1, warnZeroID),
+		form.If(c.lastID == "" && q.FromTime != nil && time.Since(*q.FromTime).Abs() < recent, warnFromNow))
 }
 
 // showsGaps reports whether a version that is skipped has been removed, and is not just unselected.

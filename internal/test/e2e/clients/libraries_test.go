@@ -91,6 +91,14 @@ func TestATokenAppendsOnlyPortableJSON(t *testing.T) {
 			narrow.With("ce-type: A", "Content-Type: application/json").
 				Gets(status, "tenant-mine.write.append.s", value)
 		}
+		for label, status := range map[string]int{
+			`"content-type":"application/json"`: 400, `"ce-datacontenttype":"application/a+json"`: 400,
+			`"content-type":"image/png"`: 200, `"by":"web"`: 200,
+		} {
+			event := `{"events":[{"type":"A","data_base64":"e2JhZA==","metadata":{` + label + `}}]}`
+			wide.Gets(200, "tenant-mine.write.append.s", event)
+			narrow.Gets(status, "tenant-mine.write.append.s", event)
+		}
 	})
 }
 

@@ -80,6 +80,8 @@ func TestADoubtfulRequestSucceedsWithAWarning(t *testing.T) {
 			{wide, "write.append.s", envelope, structured + `"id":{}}`, "neither a string nor a number"},
 			{narrow, "write.append.s", envelope, structured + `"id":""}`, "id is empty"},
 			{wide, "write.append.s", cloud + "ce-id: ", "{}", "id is empty"},
+			{narrow, "write.append.s", cloud + "Idempotency-Key: e1|ce-id: ", "{}", ""},
+			{narrow, "write.append.s", envelope + "Idempotency-Key: e2", structured + `"id":""}`, ""},
 			{wide, "write.append.s", asForm, " 1", "white space is dropped"},
 			{wide, "read.streams?after=a+1", "", "", "write a plus"},
 			{narrow, "write.appends", "X-Real-IP: ::1", appends, "through a proxy"},
@@ -108,6 +110,16 @@ func TestADoubtfulRequestSucceedsWithAWarning(t *testing.T) {
 			{wide, "write.append.s", "Idempotency-Key: two", one(`"data":1},{"type":"A","metadata":{"a":1}`), ""},
 			{wide, "write.append.s", "Idempotency-Key: two", one(`"data":1},{"type":"A","metadata":{"a":2}`),
 				"other metadata"},
+			{wide, "write.append.s", "Idempotency-Key: three", one(`"data":1},{"type":"A"},{"type":"A"`), ""},
+			{wide, "write.append.s", "Idempotency-Key: three", one(`"data":1},{"type":"A"`), "another number"},
+			{wide, "write.append.s", cloud + "ce-id: x|ce-order: 1|ce-knativebrokerttl: 2", "{}", ""},
+			{narrow, "write.append.s", envelope, structured + `"id":"x","order":"1","data":{}}`, ""},
+			{wide, "write.append.s", cloud + "ce-id: x|ce-order: 2", "{}", "another extension"},
+			{wide, "write.append.s", cloud + "ce-id: x", "{}", "another extension"},
+			{wide, "write.append.s", "", `{"expected_version":null,` + event[1:], ""},
+			{narrow, "write.append.s", "Sec-Fetch-Mode: cors", `{"expected_version":null,` + identified[1:], "NaN"},
+			{wide, "write.appends", "Sec-Fetch-Mode: cors", inAppends(`{"expected_version":null,` + event[1:]), "NaN"},
+			{wide, "write.append.s", "Sec-Fetch-Mode: cors", one(`"id":"y","data":{"expected_version":null}`), ""},
 			{wide, "write.append.s", "Idempotency-Key: undefined", event, "missing value"},
 			{wide, "write.append.s", envelope + "ce-type: A", structured + `"id":"28","data":1,"data":2}`, "twice"},
 			{narrow, "write.append.s", "", one(`"id":"x1","tags":["a"]`), ""},
@@ -293,12 +305,19 @@ func TestADoubtfulRequestSucceedsWithAWarning(t *testing.T) {
 			}
 		}
 		follows("all", query(`"type_prefixes":["Order*"]`), "no wildcards")
+		follows("all?from_time="+time.Now().UTC().Format(time.RFC3339), "", "follow from the end")
+		follows("all?from_time="+time.Now().Add(-time.Hour).UTC().Format(time.RFC3339), "", "")
+		follows("stream.s?last_event_id=0", "", "skips version 0")
+		follows("stream.s?last_event_id=0-0", "", "")
+		follows("all?last_event_id=0", "", "")
 		at = e2e.CallerAt(t, g.Nodes[0]).As(narrow)
 		follows("all?last_event_id=1-1", "", "which streams")
 		follows("all", "", "")
 		at = e2e.CallerAt(t, g.Nodes[0]).As(wide)
 		at.Gets(200, "tenant-mine.write.truncate.s", `{"before":3}`)
 		at.With("Idempotency-Key: k").Gets(200, "tenant-mine.write.append.s", event, "cannot be compared")
+		at.With("Idempotency-Key: k").Gets(200, "tenant-mine.write.append.s", one(`"data":1},{"type":"A"`),
+			"another number")
 		follows("stream.s", "", "")
 		follows("stream.s?last_event_id=2", "", "")
 		follows("stream.s?last_event_id=1", "", "removed")
