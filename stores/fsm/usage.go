@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// This file has the queries that a leader makes before it proposes an append to a store with limits. The
+// This file has the queries that a leader makes before it proposes an append to a store with limits or damage. The
 // results are not part of the replicated state, and may differ between replicas.
 
 // Bytes returns the size of the state: the file's pages that are in use, plus unflushed data at its full size.
@@ -150,9 +150,31 @@ func (f *FSM) LastPosition() uint64 {
 // Repeats reports whether the append was written before. If only some of its ids were, or with other contents, it
 // returns the conflict. It blocks the applying of entries, so it should be called rarely.
 func (f *FSM) Repeats(c *Append) (repeats bool, conflict *api.Error, err error) {
+	err = f.ahead(c, func(a *applier) error {
+		dup, refused, err := a.duplicate(c)
+		repeats, conflict = dup != nil, refused
+		return err
+	})
+	return repeats, conflict, err
+}
+
+// Rehearse reads the events that applying the append would read, and returns the damage that it meets. It blocks as
+// Repeats does.
+func (f *FSM) Rehearse(c *Append) error {
+	return f.ahead(c, func(a *applier) error {
+		dup, refused, err := a.duplicate(c)
+		if dup == nil && refused == nil && err == nil {
+			_, err = a.expect(c)
+		}
+		return err
+	})
+}
+
+// ahead calls read with an applier that has identified the append's events. read must change nothing.
+func (f *FSM) ahead(c *Append, read func(*applier) error) error {
 	release, err := f.acquire()
 	if err != nil {
-		return false, nil, err
+		return err
 	}
 	defer release()
 	f.applying.Lock()
@@ -163,11 +185,8 @@ func (f *FSM) Repeats(c *Append) (repeats bool, conflict *api.Error, err error) 
 	if a.o == nil {
 		a.o = newMemtable(a.st)
 	}
-	err = guard(func() error {
+	return guard(func() error {
 		a.identify(c)
-		dup, refused, err := a.duplicate(c)
-		repeats, conflict = dup != nil, refused
-		return err
+		return read(&a)
 	})
-	return repeats, conflict, err
 }

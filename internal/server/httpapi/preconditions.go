@@ -146,12 +146,7 @@ func changesDeleted(s api.Subject) bool {
 // checkNotDeleted does for those verbs what form.MustExist does for an append. It need not be atomic with the write:
 // a deletion in between is concurrent, and a stream that returns has another version.
 func (x *exchange) checkNotDeleted(ctx context.Context, payload []byte) *api.Error {
-	if !x.mustExist || !x.caller.may(x.asked) {
-		return nil
-	}
-	// Compat 0.4.0: its leaders ignore that header. A token for streams has the condition in its payload.
-	mayBeIgnored := isAppend(x.asked) && x.header[form.MustExist] != nil && x.server.cfg.Node.HasOldPeers()
-	if !changesDeleted(x.asked) && !mayBeIgnored {
+	if !x.mustExist || !changesDeleted(x.asked) || !x.caller.may(x.asked) {
 		return nil
 	}
 	if x.asked.Verb == "delete" {

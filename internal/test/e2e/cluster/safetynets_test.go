@@ -138,6 +138,37 @@ func TestDamageOutlivesARestart(t *testing.T) {
 	})
 }
 
+// TestAnAppendThatMeetsKnownDamageIsRefused: once committed, it would close the only replica at every start.
+func TestAnAppendThatMeetsKnownDamageIsRefused(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		s := newSleepers(t, testcluster.Start(t, 1, e2e.SleepSoon[:2]...))
+		n1, st := s.Nodes[0], s.Create("orders", api.StoreOptions{})
+		marked := []api.NewEvent{{ID: "marked", Type: "Marked", Data: []byte(`"MARK-event"`)}}
+		s.Must(st.Append(e2e.Patiently(t), "s", marked, client.Any))
+		files := filesOfStore(t, s.Cl, "orders")
+		s.Closed("orders")
+		files.mustFlip(n1, "MARK-event")
+		if stdout, _, code := s.Run(t, "", "verify", "orders"); code != 1 {
+			t.Fatalf("exit code %d: %s", code, stdout)
+		}
+		for range 2 {
+			for _, payload := range []string{
+				`{"events":[{"id":"marked","type":"Marked","data":"MARK-event"}]}`,
+				`{"events":[{"type":"A"}],"conditions":[{"query":{"items":[{"types":["Marked"]}]}}]}`,
+			} {
+				_, err := e2e.Request[api.AppendResponse](t, s.Connect(), "es.orders.write.append.s", payload)
+				if err == nil || !strings.Contains(err.Description, "no other replica than this damaged one") {
+					t.Fatalf("%s: %v", payload, err)
+				}
+			}
+			s.Must(st.Append(e2e.Patiently(t), "other", []api.NewEvent{{Type: "A"}}, client.Any))
+			n1.Kill()
+			n1.Start()
+			s.WaitReady()
+		}
+	})
+}
+
 // A replica has missed writes to a store that is asleep, and has no room to catch up. That replica must not
 // count as sound.
 func TestAStaleSleeperIsNotSound(t *testing.T) {
