@@ -69,6 +69,9 @@ func (r *Request) complete(a *replica.Append, traced int) *api.Error {
 	if r.Msg.Header[MayRepeat] != nil && slices.ContainsFunc(a.Events, lacksID) {
 		r.Warning = Join(r.Warning, WarnNoIDs)
 	}
+	if slices.ContainsFunc(a.Events, func(e api.NewEvent) bool { return e.ID != r.Key && SeemsMissing(e.ID) }) {
+		r.Warning = Join(r.Warning, warnMissingID)
+	}
 	return a.Check()
 }
 

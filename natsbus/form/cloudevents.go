@@ -260,6 +260,9 @@ func declaresJSON(mediaType string) bool {
 	return isJSON(mediaType) || strings.HasSuffix(mediaType, "/json")
 }
 
+// DeclaresJSON reports whether a consumer of CloudEvents may decode data of the content type as JSON.
+func DeclaresJSON(contentType string) bool { return declaresJSON(mediaTypeOf(contentType)) }
+
 func setMetadata(e *api.NewEvent, metadata map[string]string) *api.Error {
 	if len(metadata) == 0 {
 		return nil

@@ -67,6 +67,11 @@ func Join(warnings ...string) (joined string) {
 	return joined
 }
 
+// Split reverses Join.
+func Split(joined string) []string {
+	return slices.DeleteFunc(strings.Split(joined, warningSeparator), func(one string) bool { return one == "" })
+}
+
 // WithWarning returns a successful reply with one more warning, both in its JSON and in a copy of its headers.
 func WithWarning(reply []byte, h nats.Header, warning string) ([]byte, nats.Header) {
 	h = maps.Clone(h)

@@ -45,7 +45,8 @@ const (
 	warnEmptyID = "the CloudEvent's id is empty, so the event gets a random one, and a retry may store it twice"
 	warnOddID   = "the CloudEvent's id is neither a string nor a number, so different events may share it, " +
 		"and count as duplicates"
-	warnSpaces = "the body has no content type and is a JSON number, so its white space is dropped; " +
+	warnMissingID = "an event's id seems to be a missing value, so different events may count as duplicates"
+	warnSpaces    = "the body has no content type and is a JSON number, so its white space is dropped; " +
 		"send bytes as application/octet-stream"
 	warnNoTags = "the header Tags is used only for CloudEvents; put the tags into each event"
 
@@ -123,6 +124,14 @@ var nullList = regexp.MustCompile(`"(streams|types|type_prefixes|tags|stream_pre
 // ofNull returns the warning for a list that is null, as Go writes one to which nothing was added.
 func ofNull(payload []byte) string {
 	return If(bytes.Contains(payload, []byte("null")) && nullList.Match(payload), warnNullList)
+}
+
+var missingValue = regexp.MustCompile(`^(undefined|null|None|<?nil>?|NaN|\[object \w+\]|0{8}[0-]*)$`)
+
+// SeemsMissing reports whether an id is what programs print for a variable that has no proper value.
+func SeemsMissing(id string) bool {
+	const short = len("undefined")
+	return id != "" && (len(id) <= short || id[0] == '[' || id[0] == '0') && missingValue.MatchString(id)
 }
 
 // If returns the warning if the condition holds, or else "".

@@ -434,10 +434,14 @@ func (s *reader) Event(ctx context.Context, r api.EventRequest) (*api.ReadRespon
 	}, nil
 }
 
-// HasID reports whether this replica knows of an event with the id and no source, in a stream of the append. The event
-// may be deleted.
+// HasID reports whether this replica knows of an event with the id in a stream of the append. The event may be deleted,
+// and has no source or that of the append's first event.
 func (s *reader) HasID(a *Append, id string) bool {
 	position, err := s.Machine.PositionOf(id, "")
+	first := fsm.EventRecord{Metadata: api.CompactJSON(a.Events[0].Metadata)}
+	if source := first.Source(); source != "" && position == 0 && err == nil {
+		position, err = s.Machine.PositionOf(id, source)
+	}
 	if err != nil || position == 0 {
 		return false
 	}

@@ -193,6 +193,11 @@ func (c *Claims) checkOthers(claims map[string]any) error {
 	if c.IsBound = claims["cnf"] != nil; c.IsBound && c.OfStreams() {
 		return errors.New("its claim cnf binds it to a key or a certificate, which a node cannot check; leave it out")
 	}
+	for _, name := range []string{"token_type", "token_use", "typ", "type"} { // libraries copy all claims into it
+		if kind, _ := claims[name].(string); c.OfStreams() && strings.EqualFold(kind, "refresh") {
+			return errors.New("it is a refresh token; send the access token")
+		}
+	}
 	if c.OfStreams() {
 		delete(claims, "streams")
 	}
@@ -238,7 +243,7 @@ var (
 		`s?([-_]?(prefix(es)?|patterns?|list|names))?$|[-._](event[-_]?)?types$|(?-i:[a-z]Types)$`)
 	kindClaim = regexp.MustCompile(`(?i)(^|[:/]|extension_)type$`)
 	// limitingClaim leaves out type, which means something else in many tokens.
-	limitingClaim = regexp.MustCompile(`(?i)stream|types|event[-_]?type|type[-_]?prefix`)
+	limitingClaim = regexp.MustCompile(`(?i)stream|types|event[-_]?type|type[-_]?prefix|allowed[-_]?events|read[-_]?only`)
 	// otherWords matches the parts of a name that say nothing about streams, such as the host of a namespace.
 	otherWords = regexp.MustCompile(`(?i)^\w+://[^/]*|(up|down)stream`)
 )

@@ -32,12 +32,11 @@ func TestAForeignEventTakesNothingFromTheBudget(t *testing.T) {
 }
 
 func TestATokenForStreamsWrapsNoCloudEvent(t *testing.T) {
-	x := &exchange{caller: caller{token: &signing.Claims{Role: api.StreamWriter, Streams: api.NameSet{"*"}}}}
 	for metadata, refused := range map[string]bool{
 		`{"content-type":"Application/CloudEvents+json"}`: true, `{"content-type":"text/xml"}`: false,
 		`{"ce-datacontenttype":"application/cloudevents"}`: true,
 	} {
-		if err := x.checkEvent(&api.NewEvent{Type: "A", Metadata: []byte(metadata)}); (err != nil) != refused {
+		if err := checkAttributes(&api.NewEvent{Metadata: []byte(metadata)}, api.Subjects{}); (err != nil) != refused {
 			t.Errorf("%s: %v", metadata, err)
 		}
 	}

@@ -216,6 +216,7 @@ func (x *exchange) relay(w http.ResponseWriter, r *http.Request, payload []byte)
 		}
 		warn(w.Header(), reply.Header.Get(api.HeaderWarning))
 		if withoutBody {
+			x.logUnread(reply.Header.Get(api.HeaderWarning))
 			x.server.write(w, http.StatusAccepted)
 			return nil
 		}

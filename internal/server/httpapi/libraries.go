@@ -30,3 +30,10 @@ func (d dialect) contentType() string {
 	}
 	return eventStream
 }
+
+// isJavaScript reports whether a browser, fetch or a common library of Node has sent the request.
+func isJavaScript(h http.Header) bool {
+	agent := h.Get("User-Agent")
+	return isBrowser(h) || h["Sec-Fetch-Mode"] != nil || strings.HasPrefix(agent, "axios/") ||
+		strings.HasPrefix(agent, "node") || strings.HasPrefix(agent, "got ")
+}

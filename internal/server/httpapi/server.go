@@ -104,7 +104,7 @@ type Server struct {
 	endPulse  func()
 	settling  watch.Tasks // the verdicts on fetched events that are under way
 	following atomic.Int64
-	logged    sync.Map // see logWarning
+	logged    sync.Map // see isFirst
 }
 
 // Serve answers on the listener until Close.

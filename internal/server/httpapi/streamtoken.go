@@ -220,7 +220,6 @@ func (c caller) mayAppend(typ string) bool {
 const maxTokenMetadata = 16 << 10
 
 func (x *exchange) checkEvent(e *api.NewEvent) *api.Error {
-	contentType := typeOfBytes(e)
 	switch c := x.caller; {
 	case form.NamesUser(e.Metadata):
 		return api.ErrForbidden.With("metadata %q is written by the cluster; nothing was written", api.MetadataUser)
@@ -229,13 +228,6 @@ func (x *exchange) checkEvent(e *api.NewEvent) *api.Error {
 	case len(e.Metadata) > maxTokenMetadata:
 		return api.ErrTooLarge.With("an event has %d bytes of metadata; a token for streams allows %d; "+
 			"nothing was written; put more into the data", len(e.Metadata), maxTokenMetadata)
-	// Compat 0.4.0: its leaders and feeds publish that type, and the data then forges an event.
-	case form.AnnouncesEvent(contentType):
-		return api.ErrForbidden.With("with a token for streams, the data cannot have the content type of a " +
-			"CloudEvent; nothing was written; send the inner event by itself")
-	case len(e.DataBase64) > 0 && form.IsJSON(contentType): // consumers of live events and feeds would decode it
-		return api.ErrBadRequest.With("with a token for streams, data_base64 cannot have the content type of JSON; " +
-			"nothing was written; send JSON in UTF-8 as data, or give the bytes another content type")
 	case c.missesStreams() && len(e.Metadata) > 0:
 		err := x.server.cfg.Node.CheckUpgraded("an event with a source, from a token that names streams,")
 		if err != nil && hasSource(e) {
@@ -246,16 +238,7 @@ func (x *exchange) checkEvent(e *api.NewEvent) *api.Error {
 		return api.ErrBadRequest.With("an event's data or metadata %s, which many consumers cannot decode; "+
 			"a token for streams may send that only inside a string or as data_base64; nothing was written", flaw)
 	}
-	return nil
-}
-
-// typeOfBytes returns the content type with which the event is published if its data is bytes.
-func typeOfBytes(e *api.NewEvent) string {
-	if len(e.Metadata) == 0 {
-		return "application/octet-stream"
-	}
-	stored := api.Event{Metadata: e.Metadata}
-	return stored.CloudAttributes("")["datacontenttype"]
+	return checkAttributes(e, x.server.subjects)
 }
 
 func hasSource(e *api.NewEvent) bool {

@@ -35,9 +35,11 @@ const (
 	warnOddKey   = "the idempotency key seems to be a missing value, so different requests may count as duplicates"
 	warnOldKey   = "until the cluster's upgrade is finished, this write does not use the idempotency key, " +
 		"so a retry may take effect twice"
-	warnOldMatch = "a node of 0.4.0 ignores this precondition; until all nodes are upgraded, send Expected-Version"
+	warnOldMatch  = "a node of 0.4.0 ignores this precondition; until all nodes are upgraded, send Expected-Version"
+	warnOldExists = "a leader of 0.4.0 appends with If-Match even if the stream was deleted at that version; " +
+		"until all nodes are upgraded, add a condition with the version -4"
 	warnIDName   = "a header that seems to have the event's id or an attribute is ignored; name it as in ce-id"
-	warnOldEvent = "while a node runs 0.4.0, a CloudEvent may be read by that release's rules, " +
+	warnOldEvent = "until all nodes are upgraded, a CloudEvent may be read by the rules of 0.4.0, " +
 		"which differ for lists of tags, spaces and %, and check no expected_version; " +
 		"a retry may be stored twice"
 	warnPercent = "a % in a ce- header is decoded, although the sender seems not to encode; " +
@@ -87,11 +89,25 @@ func (c caller) warning() string {
 // logWarning logs the warning for a signer's tokens once, since it is no fault of their holders, and EventSource shows
 // none.
 func (s *Server) logWarning(c caller) {
-	if warning := c.warning(); warning != "" {
-		if _, again := s.logged.LoadOrStore([2]string{c.name(), warning}, true); !again {
-			s.cfg.Logger.Warn("a signer's tokens may allow more than intended", "user", c.name(), "reason", warning)
+	if warning := c.warning(); warning != "" && s.isFirst(c, warning) {
+		s.cfg.Logger.Warn("a signer's tokens may allow more than intended", "user", c.name(), "reason", warning)
+	}
+}
+
+// logUnread logs the warnings of a reply without a body, since its sender reads none.
+func (x *exchange) logUnread(warnings string) {
+	for _, warning := range form.Split(warnings) {
+		if x.server.isFirst(x.caller, warning) {
+			x.server.cfg.Logger.Warn("an append has a warning that its sender does not read",
+				"user", x.caller.name(), "store", x.asked.Store, "reason", warning)
 		}
 	}
+}
+
+// isFirst reports whether the warning has yet to be logged for the caller's user.
+func (s *Server) isFirst(c caller, warning string) bool {
+	_, again := s.logged.LoadOrStore([2]string{c.name(), warning}, true)
+	return !again
 }
 
 // warningOf returns the warnings for the token, the path, the headers and the parameters of a request, or "".
@@ -167,9 +183,6 @@ func seemsUnencoded(name, value string) bool {
 		isURI && strings.ContainsFunc(decoded, isNoPartOfURI)
 }
 
-// missingValue matches what programs print for a variable that has no proper value.
-var missingValue = regexp.MustCompile(`^(undefined|null|None|<?nil>?|NaN|\[object \w+\]|0{8}[0-]*)$`)
-
 func differ(values []string) bool {
 	return slices.ContainsFunc(values, func(v string) bool { return v != values[0] })
 }
@@ -181,11 +194,11 @@ func (x *exchange) warningOfWrite(r *http.Request, payload []byte) string {
 		form.If(r.ContentLength == 0 && h["Content-Length"] == nil && h["Content-Type"] != nil, warnNoLength),
 		form.If(differ(h["Content-Type"]) || differ(h["Content-Encoding"]), warnSeveral),
 		form.If(hasKey && x.header["nats-msg-id"] == nil, warnEmptyKey),
-		form.If(hasKey && missingValue.MatchString(x.header.Get("nats-msg-id")), warnOddKey),
+		form.If(hasKey && form.SeemsMissing(x.header.Get("nats-msg-id")), warnOddKey),
 		form.If(x.asked.Class == api.ClassSubmit && x.header[form.MayRepeat] != nil && !hasKey &&
 			!bytes.Contains(payload, []byte(`"request_id"`)), form.WarnNoKey),
 		form.If(x.header["nats-msg-id"] != nil && x.mayIgnoreKey(), warnOldKey),
-		form.If(h["Sec-Fetch-Mode"] != nil && x.header["ce-type"] == nil && hasNullVersion(payload), warnNullVersion),
+		form.If(isJavaScript(h) && x.header["ce-type"] == nil && hasNullVersion(payload), warnNullVersion),
 		x.warningOfOldPeers(h, payload))
 	for name := range h {
 		warning = form.Join(warning, x.warningOfHeader(h, name, hasKey), form.If(isIdleCondition(name), warnCondition))
@@ -193,10 +206,12 @@ func (x *exchange) warningOfWrite(r *http.Request, payload []byte) string {
 	return warning
 }
 
+var nullVersion = regexp.MustCompile(`"expected_version"\s*:\s*null`)
+
 // hasNullVersion reports whether the request, or one of its appends or changes, has an expected_version of null. Only
-// JavaScript's fetch is warned of that, since encoders in other languages write null for each field that is not set.
+// JavaScript is warned of that, since encoders in other languages write null for each field that is not set.
 func hasNullVersion(payload []byte) bool {
-	if !bytes.Contains(payload, []byte(`"expected_version":null`)) {
+	if !bytes.Contains(payload, []byte("null")) || !nullVersion.Match(payload) {
 		return false
 	}
 	type expectation struct {
@@ -245,6 +260,7 @@ func (x *exchange) warningOfOldPeers(h http.Header, payload []byte) string {
 		form.If(isAppend(x.asked) && !x.caller.ofStreams() &&
 			form.SeemsCloudEvent(&nats.Msg{Header: x.header, Data: payload}), warnOldEvent),
 		form.If(x.header[expectedVersion] != nil && h["Expected-Version"] == nil, warnOldMatch),
+		form.If(x.mustExist && isAppend(x.asked) && !x.caller.ofStreams(), warnOldExists),
 		form.If(x.header[form.MayRepeat] != nil && strings.HasPrefix(x.asked.Verb, "append") && lacksIDs,
 			form.WarnNoIDs))
 }

@@ -93,6 +93,8 @@ func TestATokenAppendsOnlyPortableJSON(t *testing.T) {
 		}
 		for label, status := range map[string]int{
 			`"content-type":"application/json"`: 400, `"ce-datacontenttype":"application/a+json"`: 400,
+			`"content-type":"text/json"`: 400, `"ce-source":"http://my app/%zz"`: 400, `"ce-dataschema":"::"`: 400,
+			`"ce-source":"/es/tenant-other"`: 403, `"ce-source":"/estate"`: 200,
 			`"content-type":"image/png"`: 200, `"by":"web"`: 200,
 		} {
 			event := `{"events":[{"type":"A","data_base64":"e2JhZA==","metadata":{` + label + `}}]}`

@@ -204,6 +204,10 @@ func TestWhatAStreamTokenMayDo(t *testing.T) {
 		}
 		at.As(signer.narrow(api.StreamReader, jwt.MapClaims{"streams": "a", "cnf": obj{"jkt": "a"}})).
 			Gets(401, "tenant-mine.read.all", "", "claim cnf")
+		for _, claim := range []string{"token_type", "token_use", "typ", "type"} {
+			at.As(signer.narrow(api.StreamWriter, jwt.MapClaims{"streams": "a", "types": "*", claim: "Refresh"})).
+				Gets(401, "tenant-mine.read.all", "", "refresh token")
+		}
 		const empty = `"events":[{"id":"empty","type":"A","data":null,"data_base64":""}]}`
 		tenant.Gets(200, "tenant-mine.write.appends", `{"appends":[{"stream":"a",`+empty+"]}")
 		tenant.Gets(200, "tenant-mine.write.append.a", "{"+empty, `"duplicate":true`)
@@ -387,12 +391,8 @@ func TestAStreamTokenDuringAnUpgrade(t *testing.T) {
 	local.With("Idempotency-Key: k").Gets(200, "config.submit.put.other", "{}", "may take effect twice")
 	local.Gets(200, "config.write.put.padded", "{}")
 	local.With("If-None-Match: *").Gets(200, "padded.write.append.seat", `{"events":[{"type":"A"}]}`, "0.4.0 ignores")
-	e2e.Succeeds(t)(cl.CreateStore(e2e.Patiently(t), "old",
-		api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: "n3"}}))
-	local.Appends("old", "seat", "A")
-	local.With(`If-Match: "0"`).Gets(200, "old.write.append.seat", `{"events":[{"type":"A"}]}`)
-	local.Gets(200, "old.write.delete.seat", "{}")
-	local.With(`If-Match: "1"`).Gets(412, "old.write.append.seat", `{"events":[{"type":"A"}]}`)
+	local.With(`If-Match: "0"`, "Expected-Version: 0").
+		Gets(200, "padded.write.append.seat", `{"events":[{"type":"A"}]}`, "even if the stream was deleted")
 	local.With("Ce-Type: A", "Ce-Id: 7%20").Gets(200, "padded.write.append.a", "{}", "may be stored twice")
 	// The leader would read these differently.
 	tenant.Gets(400, "tenant-mine.write.appends",

@@ -50,6 +50,7 @@ func TestADoubtfulRequestSucceedsWithAWarning(t *testing.T) {
 			return `{"events":[{"id":"p1",` + large + `},{"id":"p2",` + large + `},{"id":"p3",` + large +
 				`,"tags":["` + tag + `"]}]}`
 		}
+		const sourced = `"metadata":{"ce-source":"/s"}`
 		const browser = "User-Agent: Mozilla/5.0|Origin: https://a.example|Sec-Fetch-Site: same-origin"
 		const asForm = "ce-type: A|Content-Type: application/x-www-form-urlencoded"
 		with := func(role api.Role, claim string, value ...string) string {
@@ -119,6 +120,10 @@ func TestADoubtfulRequestSucceedsWithAWarning(t *testing.T) {
 			{wide, "write.append.s", "", `{"expected_version":null,` + event[1:], ""},
 			{narrow, "write.append.s", "Sec-Fetch-Mode: cors", `{"expected_version":null,` + identified[1:], "NaN"},
 			{wide, "write.appends", "Sec-Fetch-Mode: cors", inAppends(`{"expected_version":null,` + event[1:]), "NaN"},
+			{wide, "write.append.s", "User-Agent: axios/1", `{"expected_version": null,` + event[1:], "NaN"},
+			{wide, "write.append.t", "", one(`"id":"None"`), "id seems to be a missing"},
+			{wide, "write.appends", "", inAppends(one(`"id":"00000000-0000-0000-0000-000000000000"`)), "missing"},
+			{wide, "write.append.s", "Idempotency-Key: src", one(sourced + `},{"type":"A",` + sourced), ""},
 			{wide, "write.append.s", "Sec-Fetch-Mode: cors", one(`"id":"y","data":{"expected_version":null}`), ""},
 			{wide, "write.append.s", "Idempotency-Key: undefined", event, "missing value"},
 			{wide, "write.append.s", envelope + "ce-type: A", structured + `"id":"28","data":1,"data":2}`, "twice"},
@@ -270,6 +275,8 @@ func TestADoubtfulRequestSucceedsWithAWarning(t *testing.T) {
 			{with(api.StreamReader, "event_types", "A"), "read.all", "", "", "seems to limit"},
 			{with(api.StreamWriter, "types", "A"), "read.all", "", "", ""},
 			{with(api.StreamWriter, "deniedStreams", "s"), "read.all", "", "", "seems to limit"},
+			{with(api.StreamWriter, "allowed_events", "A"), "read.all", "", "", "seems to limit"},
+			{with(api.StreamWriter, "readOnly", "yes"), "read.all", "", "", "seems to limit"},
 			{with(api.StreamWriter, "streams_except", "s"), "read.all", "", "", "seems to limit"},
 		}
 		for _, node := range g.Nodes {
@@ -288,6 +295,7 @@ func TestADoubtfulRequestSucceedsWithAWarning(t *testing.T) {
 		}
 		at := e2e.CallerAt(t, g.Nodes[0]).As(wide)
 		at.Gets(200, "tenant-mine.write.append.s", structured+`"id":"5"}`, `"duplicate":true`)
+		at.With("Idempotency-Key: src").Gets(200, "tenant-mine.write.append.s", one(sourced), "another number")
 		at.Gets(200, "tenant-mine.read.event?id=14", "", `"type":"A"`, `"data":{"id":"sku","type":"book"}`)
 		at.Gets(200, "tenant-mine.read.search?types=B&types="+url.QueryEscape(`["A"]`), "", `"type":"A"`)
 		misled := e2e.CallerAt(t, g.Nodes[0]).As(signer.narrow(api.Reader, jwt.MapClaims{"streams": "s"})).
@@ -423,6 +431,21 @@ func TestRequiringUsersIsReverted(t *testing.T) {
 		}
 		if a := at.With("Idempotency-Key: k").Gets(200, "config.write.user_delete.boss", "{}"); a.Warning != "" {
 			t.Errorf("a key that is used gets the warning %q", a.Warning)
+		}
+	})
+}
+
+// TestAWarningForKnativeIsLoggedOnce: its replies have no body, and it shows no header.
+func TestAWarningForKnativeIsLoggedOnce(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		c, at := startAPI(t, 1)
+		for _, subject := range []string{"a", "b", "c"} {
+			at.With("Prefer: reply", "ce-type: A", "ce-source: /s", "ce-id: 1", "ce-subject: "+subject).
+				Gets(202, "orders.write.append.s", "{}")
+		}
+		c.Nodes[0].WaitLog("with another subject")
+		if n := strings.Count(c.Nodes[0].Log(), "its sender does not read"); n != 1 {
+			t.Errorf("the log has %d warnings", n)
 		}
 	})
 }
