@@ -260,7 +260,7 @@ func (x *exchange) warningOfOldPeers(h http.Header, payload []byte) string {
 		form.If(isAppend(x.asked) && !x.caller.ofStreams() &&
 			form.SeemsCloudEvent(&nats.Msg{Header: x.header, Data: payload}), warnOldEvent),
 		form.If(x.header[expectedVersion] != nil && h["Expected-Version"] == nil, warnOldMatch),
-		form.If(x.mustExist && isAppend(x.asked) && !x.caller.ofStreams(), warnOldExists),
+		form.If(x.header[form.MustExist] != nil && isAppend(x.asked) && !x.caller.ofStreams(), warnOldExists),
 		form.If(x.header[form.MayRepeat] != nil && strings.HasPrefix(x.asked.Verb, "append") && lacksIDs,
 			form.WarnNoIDs))
 }
