@@ -66,9 +66,8 @@ func FitTracestate(value string) string {
 
 // CloudAttributes returns the event's CloudEvents attributes, by name: the required ones, subject (the
 // stream), time, datacontenttype, and the extensions version, position and tags. Attributes that came with
-// the event are returned unchanged, but a time always in RFC 3339. If it came with another subject, version or
-// position, those are in originalsubject, originalversion and originalposition. source is used if the event came
-// without a source.
+// the event are returned unchanged. If it came with another subject, version or position, those are in
+// originalsubject, originalversion and originalposition. source is used if the event came without a source.
 func (e *Event) CloudAttributes(source string) map[string]string {
 	a := map[string]string{"source": source, "time": FormatTime(e.Time), "datacontenttype": "application/json"}
 	if e.Data == nil {
@@ -98,9 +97,6 @@ func (e *Event) CloudAttributes(source string) map[string]string {
 			if name == "time" {
 				t, valid := ParseTime(text, nil)
 				ok = ok && valid && CheckEventTime(t, e.Time) == nil
-				if ok && !strictTime.MatchString(text) { // SDKs would refuse the event
-					text = FormatTime(t)
-				}
 			}
 			if ok && isAttribute(name) {
 				a[name] = text
@@ -132,9 +128,6 @@ func (e *Event) CloudAttributes(source string) map[string]string {
 	}
 	return a
 }
-
-// strictTime matches RFC 3339 without its variants. Package time accepts more.
-var strictTime = regexp.MustCompile(`^\d{4}-\d\d-\d\dT\d\d:\d\d:[0-5]\d(\.\d+)?(Z|[+-]([01]\d|2[0-3]):[0-5]\d)$`)
 
 var charset = regexp.MustCompile(`(?i);\s*charset=[^;]*`)
 

@@ -88,9 +88,6 @@ func TestOnlyAValidTimeReplacesThatOfTheEvent(t *testing.T) {
 	for given, want := range map[string]string{
 		"2026-03-04T06:00:00+01:00": "2026-03-04T06:00:00+01:00",
 		"2999-01-01T00:00:00Z":      FormatTime(at),
-		"2026-03-04 04:00:00+00":    FormatTime(at.Add(-time.Hour)),
-		"2026-03-04T04:00:00+0100":  FormatTime(at.Add(-2 * time.Hour)),
-		"2026-03-04T04:00:00,0Z":    FormatTime(at.Add(-time.Hour)),
 		"junk":                      FormatTime(at),
 	} {
 		e := Event{Time: at, Metadata: []byte(`{"ce-time":"` + given + `"}`)}

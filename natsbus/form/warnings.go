@@ -31,6 +31,8 @@ const (
 		"write its name in lower case"
 	warnTime = "the CloudEvent's time lies in the future or is not in RFC 3339, so it stays in the metadata, " +
 		"and the event gets the present time"
+	warnLooseTime = "the CloudEvent's time is published as it came, in a form that some SDKs refuse; " +
+		"write it as in 2026-03-04T05:06:07Z"
 	warnBeside = "a ce- header beside a structured or batched CloudEvent is not used; " +
 		"put the attribute into the event"
 	warnMode = "the body has no specversion, so it is stored as the data of the event in the ce- headers; " +
@@ -181,10 +183,15 @@ func ofTime(text string) string {
 		return ""
 	}
 	if t, ok := api.ParseTime(text, nil); ok && api.CheckEventTime(t, time.Now()) == nil {
-		return ""
+		return If(!IsStrictTime(text), warnLooseTime)
 	}
 	return warnTime
 }
+
+var strictTime = regexp.MustCompile(`^\d{4}-\d\d-\d\dT\d\d:\d\d:[0-5]\d(\.\d+)?(Z|[+-]([01]\d|2[0-3]):[0-5]\d)$`)
+
+// IsStrictTime reports whether the time is in RFC 3339, without the variants that some parsers refuse.
+func IsStrictTime(text string) bool { return strictTime.MatchString(text) }
 
 // Afters has the highest Condition.After of each of a request's appends that has one, by the index of the append.
 type Afters map[int]uint64

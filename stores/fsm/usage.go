@@ -158,14 +158,20 @@ func (f *FSM) Repeats(c *Append) (repeats bool, conflict *api.Error, err error) 
 	return repeats, conflict, err
 }
 
-// Rehearse reads the events that applying the append would read, and returns the damage that it meets. It blocks as
-// Repeats does.
+// Rehearse reads what applying the append to the present state would read, and returns the damage that it meets. It
+// blocks as Repeats does.
 func (f *FSM) Rehearse(c *Append) error {
 	return f.ahead(c, func(a *applier) error {
 		dup, refused, err := a.duplicate(c)
-		if dup == nil && refused == nil && err == nil {
-			_, err = a.expect(c)
+		if dup != nil || refused != nil || err != nil {
+			return err
 		}
+		for i := range len(c.Others) + 1 {
+			if _, _, err := a.checkVersion(c.streamName(i), api.ExpectAny); err != nil { // reads its head and state
+				return err
+			}
+		}
+		_, err = a.expect(c)
 		return err
 	})
 }

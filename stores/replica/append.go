@@ -205,12 +205,6 @@ func (s *writer) prepare(
 	if err := s.checkKind(body.Kind); err != nil {
 		return nil, err
 	}
-	// A replica that cannot apply a committed entry stops, and this one may have the last copy.
-	if examining, _ := s.examiner.state(time.Time{}); examining {
-		if err := s.Machine.Rehearse(&cmd); err != nil {
-			return nil, s.APIError(err)
-		}
-	}
 	bytes := int64(0)
 	for i := range a.Events {
 		bytes += int64(a.Events[i].Size())

@@ -86,7 +86,10 @@ func (s *writer) admit(a *Append, bytes int64, work *schema.Checker) (release fu
 		}
 		return nil, nil
 	}
-	if refused = s.tooOften(); refused != nil {
+	if refused = s.tooOften(); refused == nil {
+		refused = s.meetsDamage(a)
+	}
+	if refused != nil {
 		after(release, func(any, *api.Error) {})(nil, nil) // the append is not in flight after all
 		return nil, refused
 	}

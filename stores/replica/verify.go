@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/base/watch"
 	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/stores/fsm"
@@ -239,6 +240,30 @@ func (e *examiner) failed(began time.Time, damage, hindrance error) {
 			"See docs/operations/verifying.md#if-no-replica-is-sound",
 			"error", damage, "why", hindrance)
 	}
+}
+
+// lacksSoundCopy reports whether the replica may be damaged, and no other is known to be able to replace it.
+func (e *examiner) lacksSoundCopy() bool {
+	e.mu.Lock()
+	running, failed := e.running, e.tries > 0
+	e.mu.Unlock()
+	return running && (failed || e.store.Lone())
+}
+
+// meetsDamage refuses an append that would lead the store's last copies to their damage. A replica that cannot apply a
+// committed entry stops.
+func (s *writer) meetsDamage(a *Append) *api.Error {
+	if !s.examiner.lacksSoundCopy() {
+		return nil
+	}
+	switch err := s.Machine.Rehearse(new(s.command(a))); {
+	case errors.Is(err, fsm.ErrDamaged):
+		return api.ErrInternal.With("store %s has no sound replica, and this append needs a damaged part (%v); "+
+			"nothing was written; see docs/operations/verifying.md#if-no-replica-is-sound", s.Name(), err)
+	case err != nil:
+		return s.APIError(err)
+	}
+	return nil
 }
 
 // state reports whether an examination is running. If the last attempt began after the given time, it also

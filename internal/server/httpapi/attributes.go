@@ -1,8 +1,11 @@
 package httpapi
 
 import (
+	"encoding/json"
 	"net/url"
+	"regexp"
 	"strings"
+	"time"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/natsbus/form"
@@ -16,9 +19,9 @@ func checkAttributes(e *api.NewEvent, subjects api.Subjects) *api.Error {
 	if len(e.Metadata) == 0 {
 		return nil
 	}
-	a := (&api.Event{Metadata: e.Metadata}).CloudAttributes("") // without data, as if that were bytes
-	_, badSource := url.Parse(a["source"])
-	_, badSchema := url.Parse(a["dataschema"])
+	// Without data, the content type is that of bytes. The late time lets no time of the sender count as invalid.
+	a := (&api.Event{Metadata: e.Metadata, Time: time.Now().AddDate(1, 0, 0)}).CloudAttributes("")
+	isJSON := func(data []byte) bool { return json.Valid(data) && unportable(data) == "" }
 	switch {
 	// Compat 0.4.0: its leaders and feeds publish that type, and the data then forges an event.
 	case form.AnnouncesEvent(a["datacontenttype"]):
@@ -27,12 +30,23 @@ func checkAttributes(e *api.NewEvent, subjects api.Subjects) *api.Error {
 	case strings.HasPrefix(a["source"], subjects.Source("")):
 		return api.ErrForbidden.With("a source that begins with %s stands for a store, so a token for streams cannot "+
 			"use it; nothing was written", subjects.Source(""))
-	case badSource != nil || badSchema != nil:
-		return api.ErrBadRequest.With("with a token for streams, source and dataschema must be URIs; " +
-			"nothing was written")
-	case len(e.DataBase64) > 0 && form.DeclaresJSON(a["datacontenttype"]):
-		return api.ErrBadRequest.With("with a token for streams, bytes cannot have a content type of JSON; " +
-			"nothing was written; send JSON as application/json in UTF-8, or give the bytes another content type")
+	case !isValidURI(a["source"], false) || a["dataschema"] != "" && !isValidURI(a["dataschema"], true):
+		return api.ErrBadRequest.With("with a token for streams, a source must be a URI or a path, and a dataschema " +
+			"a URI; nothing was written; percent-encode spaces and other special characters")
+	case !form.IsStrictTime(a["time"]):
+		return api.ErrBadRequest.With("with a token for streams, the time of a CloudEvent must be in RFC 3339, " +
+			"as in 2026-03-04T05:06:07Z; nothing was written")
+	case len(e.DataBase64) > 0 && form.DeclaresJSON(a["datacontenttype"]) && !isJSON(e.DataBase64):
+		return api.ErrBadRequest.With("the event's bytes have a content type of JSON, and many consumers cannot " +
+			"decode them; nothing was written; send JSON in UTF-8, or give the bytes another content type")
 	}
 	return nil
+}
+
+var uriCharacters = regexp.MustCompile(`^([\w.~:/?#[\]@!$&'()*+,;=-]|%[[:xdigit:]]{2})*$`)
+
+// isValidURI reports whether the text is a URI reference of RFC 3986.
+func isValidURI(text string, needsScheme bool) bool {
+	u, err := url.Parse(text)
+	return err == nil && uriCharacters.MatchString(text) && (u.IsAbs() || !needsScheme)
 }

@@ -94,6 +94,8 @@ func TestATokenAppendsOnlyPortableJSON(t *testing.T) {
 		for label, status := range map[string]int{
 			`"content-type":"application/json"`: 400, `"ce-datacontenttype":"application/a+json"`: 400,
 			`"content-type":"text/json"`: 400, `"ce-source":"http://my app/%zz"`: 400, `"ce-dataschema":"::"`: 400,
+			`"ce-source":" /es/tenant-other"`: 400, `"ce-dataschema":"v1"`: 400, `"ce-dataschema":"urn:a:v1"`: 200,
+			`"ce-time":"2020-01-01 10:00:00+00"`: 400, `"ce-time":"2020-01-01T10:00:00.5+01:00"`: 200,
 			`"ce-source":"/es/tenant-other"`: 403, `"ce-source":"/estate"`: 200,
 			`"content-type":"image/png"`: 200, `"by":"web"`: 200,
 		} {
@@ -101,6 +103,7 @@ func TestATokenAppendsOnlyPortableJSON(t *testing.T) {
 			wide.Gets(200, "tenant-mine.write.append.s", event)
 			narrow.Gets(status, "tenant-mine.write.append.s", event)
 		}
+		narrow.With("ce-type: A", "Content-Type: text/json").Gets(200, "tenant-mine.write.append.s", `{"n":1}`)
 	})
 }
 

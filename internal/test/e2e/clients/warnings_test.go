@@ -150,6 +150,7 @@ func TestADoubtfulRequestSucceedsWithAWarning(t *testing.T) {
 			{wide, "write.append.s", "", structured + `"Id":"5"}`, ""},
 			{wide, "write.append.s", "", structured + `"id":"6","Subject":"x"}`, "capital"},
 			{wide, "write.append.s", cloud + "ce-id: 7|ce-time: 2020-01-01T10:00:00+01:00", "{}", ""},
+			{wide, "write.append.s", cloud + "ce-id: 7a|ce-time: 2020-01-01T10:00:00+0100", "{}", "SDKs refuse"},
 			{wide, "write.append.s", cloud + "ce-id: 8|ce-time: 2020-01-01T10:00:00", "{}", "present time"},
 			{narrow, "write.append.s", "", structured + `"id":"9","time":"2020-01-01T10:00:00Z"}`, ""},
 			{narrow, "write.append.s", "", structured + `"id":"10","time":"noon"}`, "present time"},

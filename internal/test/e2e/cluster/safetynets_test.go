@@ -157,7 +157,7 @@ func TestAnAppendThatMeetsKnownDamageIsRefused(t *testing.T) {
 				`{"events":[{"type":"A"}],"conditions":[{"query":{"items":[{"types":["Marked"]}]}}]}`,
 			} {
 				_, err := e2e.Request[api.AppendResponse](t, s.Connect(), "es.orders.write.append.s", payload)
-				if err == nil || !strings.Contains(err.Description, "no other replica than this damaged one") {
+				if err == nil || !strings.Contains(err.Description, "needs a damaged part") {
 					t.Fatalf("%s: %v", payload, err)
 				}
 			}
