@@ -137,8 +137,9 @@ const (
 
 // Reasons why a set of keys is unusable.
 var (
-	errSetLost = errors.New("the node that kept the store's keys lost them")
-	errSetOld  = errors.New("the store's keys were older than its events, " +
+	errSetLost   = errors.New("the node that kept the store's keys lost them")
+	errSetBehind = errors.New("the store's keys are from before its last event in the backup")
+	errSetOld    = errors.New("the store's keys were older than its events, " +
 		"of which some were deleted and scavenged meanwhile")
 )
 
@@ -151,9 +152,12 @@ func (j *backupJob) run(ctx context.Context) error {
 			}
 		}
 		why = j.set(ctx)
-		if !errors.Is(why, errSetLost) && !errors.Is(why, errSetOld) {
+		if why != errSetLost && why != errSetBehind && why != errSetOld {
 			return why
 		}
+	}
+	if why == errSetBehind { // the store has gone back in time during the backup
+		return j.store.lostEvent(j.out.summary.Position)
 	}
 	return fmt.Errorf("%w, %d times in a row; try once more when the cluster is calm", why, backupSets)
 }
@@ -184,7 +188,7 @@ func (j *backupJob) set(ctx context.Context) error {
 		return err
 	}
 	if keys.Position < j.out.summary.Position { // the events came from a node that was slightly ahead
-		return errSetOld
+		return errSetBehind
 	}
 	if keys.Position > j.out.summary.Position {
 		if _, err := j.events(ctx, keys.Position); err != nil {

@@ -103,7 +103,10 @@ func (p *Process) queue(s *store) {
 		t.quick.waiting = append(t.quick.waiting, s)
 	}
 	due := !continues || s.Renew || s.Base != nil && p.isDue(s.Base, p.FullEvery*23/24)
-	if due && s.next == nil && !s.fullBusy && (s.fullErr == nil || time.Since(s.fullTried) > p.FullEvery/1440) {
+	// If the store has gone back in time during the last try, the backup lacks its writes until the next one.
+	mayTry := s.fullErr == nil || errors.Is(s.fullErr, client.ErrBackupDiverged) ||
+		time.Since(s.fullTried) > p.FullEvery/1440
+	if due && s.next == nil && !s.fullBusy && mayTry {
 		t.full.waiting = append(t.full.waiting, s)
 	}
 }

@@ -3,8 +3,10 @@ package cluster
 import (
 	"errors"
 	"fmt"
+	"io"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -207,6 +209,24 @@ func TestContinuousBackupThroughTrouble(t *testing.T) {
 		alerts("the continuous backup to " + dir + " lacks the writes since")
 		s.Prints("backup --all "+dir+" --retire", 0, "no longer expects")
 		alerts("")
+	})
+}
+
+// TestAStoreGoesBackDuringItsBackup: the events are read before the machine snapshot is restored, and the keys after.
+func TestAStoreGoesBackDuringItsBackup(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		c := testcluster.Start(t, 1)
+		s := e2e.NewSleepers(t, c)
+		s.Create("busy", api.StoreOptions{})
+		goBack := c.Snapshot(c.Nodes...)
+		s.Write("busy", "busy")
+		once := sync.OnceFunc(func() { goBack(0); c.WaitReady() })
+		_, err := c.Client().Store("busy").Backup(t.Context(), io.Discard, client.BackupOptions{
+			Progress: func(client.BackupProgress) { once() },
+		})
+		if !errors.Is(err, client.ErrBackupDiverged) {
+			t.Errorf("the backup ends with %v", err)
+		}
 	})
 }
 
