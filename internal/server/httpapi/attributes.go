@@ -21,7 +21,7 @@ func checkAttributes(e *api.NewEvent, subjects api.Subjects) *api.Error {
 	}
 	// Without data, the content type is that of bytes. The late time lets no time of the sender count as invalid.
 	a := (&api.Event{Metadata: e.Metadata, Time: time.Now().AddDate(1, 0, 0)}).CloudAttributes("")
-	isJSON := func(data []byte) bool { return json.Valid(data) && unportable(data) == "" }
+	isJSON := func(data []byte) bool { return unportable(data) == "" && json.Valid(data) }
 	switch {
 	// Compat 0.4.0: its leaders and feeds publish that type, and the data then forges an event.
 	case form.AnnouncesEvent(a["datacontenttype"]):
