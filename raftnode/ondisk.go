@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -148,9 +149,15 @@ func (r *ReplicaOnDisk) members(c raft.Configuration) {
 	}
 }
 
+// Replayer is the part of a Machine that ReplayOnDisk needs.
+type Replayer interface {
+	Restore(io.ReadCloser) error
+	ApplyBatch([]*raft.Log) []any
+}
+
 // ReplayOnDisk applies all that the disk has of a group to a machine, committed or not: first a received
-// snapshot that is not installed yet, then the log. Use it on a copy of the machine's file.
-func ReplayOnDisk(log wal.Log, id wal.GroupID, dir string, machine Machine) error {
+// snapshot that is not installed yet, then the log. The machine must not write to the replica's own file.
+func ReplayOnDisk(log wal.Log, id wal.GroupID, dir string, machine Replayer) error {
 	store, err := log.Open(id)
 	if err != nil {
 		return err

@@ -44,6 +44,8 @@ type Config struct {
 	Shared *Shared
 	// Prior marks the FSM that all others wait for. It is exempt from waiting for Shared.
 	Prior bool
+
+	readOnly bool // see Salvage
 }
 
 // FSM is the state machine of one store. Apply and Restore are called by one goroutine, raft's;
@@ -128,9 +130,10 @@ func Open(cfg Config) (*FSM, error) {
 	if cfg.OnApplied == nil {
 		cfg.OnApplied = func() {}
 	}
-	// An interrupted restore leaves a partial file; the state file is still the old one.
-	if err := os.Remove(cfg.Path + restoreSuffix); err != nil && !errors.Is(err, os.ErrNotExist) {
-		return nil, err
+	if !cfg.readOnly { // an interrupted restore leaves a partial file; the state file is still the old one
+		if err := os.Remove(cfg.Path + restoreSuffix); err != nil && !errors.Is(err, os.ErrNotExist) {
+			return nil, err
+		}
 	}
 	f := &FSM{
 		cfg:     cfg,
@@ -185,7 +188,9 @@ func openFile(path string, cfg Config) (file stateFile, err error) {
 	var db *bolt.DB
 	var st state
 	open := func(size int64) (err error) {
-		db, err = openBolt(path, &bolt.Options{FreelistType: bolt.FreelistMapType, InitialMmapSize: int(size)})
+		db, err = openBolt(path, &bolt.Options{
+			FreelistType: bolt.FreelistMapType, InitialMmapSize: int(size), ReadOnly: cfg.readOnly,
+		})
 		return err
 	}
 	file.reserved = reserve(path)

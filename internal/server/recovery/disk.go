@@ -75,21 +75,29 @@ func (d *Disk) Survey() (s *Survey, err error) {
 	groups = append(groups, folders...)
 	slices.SortFunc(groups, compareGroups)
 	for _, id := range slices.Compact(groups) {
-		r, err := stores.ReadOnDisk(dir, log, id)
+		r, err := d.surveyReplica(log, id)
 		if err != nil {
-			return nil, fmt.Errorf("read store %s: %w", id, err)
+			return nil, err
 		}
-		s.Replicas = append(s.Replicas, Replica{
-			Group: id, Term: r.Term, Last: r.Last, Before: r.Before, Voters: r.Voters, Learners: r.Learners,
-			Marked: r.Marked, Broken: r.Broken, Unmarked: r.Unmarked, Suspect: r.Suspect, Joining: r.Joining,
-			Partial: r.Joining && r.Partial, WholeLog: r.WholeLog, Position: r.State.Position, Written: r.State.Written,
-		})
+		s.Replicas = append(s.Replicas, r)
 	}
 	if config := s.replica(configGroup); config != nil {
 		d.surveyConfig(log, s, config)
 	}
 	s.Moved, err = d.moved()
 	return s, err
+}
+
+func (d *Disk) surveyReplica(log wal.Log, id wal.GroupID) (Replica, error) {
+	r, err := stores.ReadOnDisk(d.identity.Dir(), log, id)
+	if err != nil {
+		return Replica{}, fmt.Errorf("read store %s: %w", id, err)
+	}
+	return Replica{
+		Group: id, Term: r.Term, Last: r.Last, Before: r.Before, Voters: r.Voters, Learners: r.Learners,
+		Marked: r.Marked, Broken: r.Broken, Unmarked: r.Unmarked, Suspect: r.Suspect, Joining: r.Joining,
+		Partial: r.Joining && r.Partial, WholeLog: r.WholeLog, Position: r.State.Position, Written: r.State.Written,
+	}, nil
 }
 
 // surveyConfig reads the records of the config store, from its log alone if its state is damaged.
