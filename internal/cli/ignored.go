@@ -43,7 +43,7 @@ var protections = []struct {
 	{
 		[]string{"tlscert", "tlskey", "tlsca", "certificate", "key"},
 		func(cfg *node.Config) bool { return cfg.ClientTLS != nil },
-		"serve clients without TLS", "Set tls-cert and tls-key (docs/operations/tls.md)",
+		"serve clients without TLS", "Set tls-cert and tls-key (docs/tls.md)",
 	},
 	{
 		[]string{"user", "password", "creds", "token"},
@@ -54,7 +54,7 @@ var protections = []struct {
 	{
 		[]string{"secret", "secret-file"},
 		func(cfg *node.Config) bool { return cfg.Nodes != nil },
-		"connect to other nodes without TLS", "Set cluster-secret (docs/operations/tls.md)",
+		"connect to other nodes without TLS", "Set cluster-secret (docs/tls.md)",
 	},
 }
 

@@ -260,7 +260,7 @@ func (s *Situation) reported(add adder, measured func(*Problem, float64)) {
 		if c, left := f.nextEnd(s.Now); left.Seconds() < s.Limits[api.AlertCertificate] {
 			measured(add(api.AlertCertificate, name, nil,
 				fmt.Sprintf("its certificate %s ends at %s, and is refused from then on: renew it, "+
-					"see docs/operations/tls.md",
+					"see docs/tls.md",
 					c.Name, c.Until.UTC().Format(time.DateTime)), ""), left.Seconds())
 		}
 	}

@@ -105,7 +105,7 @@ var printedByReleases = []string{
 }
 
 func isForwarding(page string) bool {
-	return path.Dir(page) == "docs" && page != "docs/README.md" && page != "docs/metrics.md"
+	return path.Dir(page) == "docs" && !slices.Contains([]string{"README.md", "metrics.md", "tls.md"}, path.Base(page))
 }
 
 func TestLinksOfReleasesLeadSomewhere(t *testing.T) {

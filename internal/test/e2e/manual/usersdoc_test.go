@@ -16,11 +16,11 @@ import (
 // TestUsersFromNothing pastes the commands of docs/operations/users.md into a shell.
 func TestUsersFromNothing(t *testing.T) {
 	t.Parallel()
-	paste(t, "users", "user mailer is consumer of orders", "OrderPlaced",
+	paste(t, "operations/users", "user mailer is consumer of orders", "OrderPlaced",
 		"shop, writer of orders", "msg=audit user=admin")
 }
 
-// TestTLSFromNothing pastes the commands of docs/operations/tls.md into a shell.
+// TestTLSFromNothing pastes the commands of docs/tls.md into a shell.
 func TestTLSFromNothing(t *testing.T) {
 	t.Parallel()
 	paste(t, "tls", "user shop is writer of orders", "OrderPlaced", "msg=audit user=admin")
@@ -29,9 +29,10 @@ func TestTLSFromNothing(t *testing.T) {
 // paste runs the commands that are marked with the page's name in one shell. They must print the wanted
 // texts, and no key. Environment variables give the node free ports, as a reader would if the default ports
 // were taken.
-func paste(t *testing.T, page string, wanted ...string) {
+func paste(t *testing.T, path string, wanted ...string) {
 	t.Helper()
-	raw, err := os.ReadFile("../../../../docs/operations/" + page + ".md")
+	page := filepath.Base(path)
+	raw, err := os.ReadFile("../../../../docs/" + path + ".md")
 	if err != nil {
 		t.Fatal(err)
 	}
