@@ -166,11 +166,25 @@ func (c *schemaDeleteCmd) Run(e *env) error {
 		if err != nil {
 			return err
 		}
+		noteSuccessors(ctx, e, cl, res.Stores)
 		return c.print(e, res, func(w *tabwriter.Writer) {
 			fmt.Fprintf(w, "schema %s of %s is deleted\n", res.Name, strings.Join(res.Stores, ", "))
 			printBreaks(w, res)
 		})
 	})
+}
+
+// noteSuccessors points out the stores of a deleted schema that the pattern of another one matches.
+func noteSuccessors(ctx context.Context, e *env, cl *client.Client, stores []string) {
+	others, _ := cl.Schemas(ctx, api.SchemasRequest{}) // this is only a note
+	for _, other := range others {
+		taken := slices.DeleteFunc(slices.Clone(stores), func(store string) bool {
+			return !api.IncludesPatterns(other.Stores, []string{store})
+		})
+		if len(taken) > 0 {
+			fmt.Fprintf(e.stderr, "quorate: note: schema %s takes over in %s\n", other.Name, someOf(taken))
+		}
+	}
 }
 
 type schemaGetCmd struct {

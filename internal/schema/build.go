@@ -31,7 +31,7 @@ type builder struct {
 func newBuilder(doc value, anchors map[string]int) *builder {
 	return &builder{
 		doc: doc, anchors: anchors, patterns: patterns{known: map[string]*pattern{}},
-		built: map[*jsonschema.Schema]*subschema{},
+		built: map[*jsonschema.Schema]*subschema{}, lint: lint{keys: map[string]string{}},
 	}
 }
 
@@ -55,7 +55,7 @@ func (b *builder) file(compiled *jsonschema.Schema) (*File, error) {
 	if b.err != nil {
 		return nil, b.err
 	}
-	f := &File{types: map[string][]*subschema{}, fields: map[string]bool{}, folded: map[string][]string{}}
+	f := &File{types: map[string][]*subschema{}, names: spellingsOf(b.all)}
 	for _, s := range b.all {
 		not := s.child("not")
 		s.mergeLiterals()
@@ -63,24 +63,26 @@ func (b *builder) file(compiled *jsonschema.Schema) (*File, error) {
 			s.kinds = 0
 		}
 		for _, e := range s.edges {
-			if e.keyword == "properties" {
-				f.fields[e.name] = true
-			} else if e.keyword == "anyOf" || e.keyword == "oneOf" {
+			if e.keyword == "anyOf" || e.keyword == "oneOf" {
 				e.to.resolved().isChoice = e.to.resolved().Bool == nil
 			}
 		}
 	}
-	for _, name := range sortedKeys(f.fields) {
-		f.folded[fold(name)] = append(f.folded[fold(name)], name)
-	}
+	b.lint.misapplied(b.all)
+	b.lint.closedParts(b.all)
 	b.lint.unions(b.unions)
 	top := envelope{builder: b, file: f, copies: map[*subschema]*subschema{}}
 	if f.root = top.copyOf(root); b.err == nil && len(f.types) == 0 && !f.describesOthers {
 		return nil, errors.New("it names no event type; " + topHint)
 	}
 	b.lint.types(f)
+	for _, s := range b.all {
+		if top.copies[s] != nil {
+			b.lint.undescribed(s, f)
+		}
+	}
 	f.Warnings = b.lint.warnings()
-	f.copies.New = func() any { return newMetered(f.root) }
+	f.copies.New = func() any { return newMetered(f) }
 	return f, b.err
 }
 
@@ -105,6 +107,9 @@ func (b *builder) fill(s *subschema) {
 	raw, _ := lookUp(b.doc, tokensOf(fragment)).(object)
 	if s.asserts == nil {
 		s.asserts = b.lint.keywords(s, raw)
+	}
+	if ref, is := raw["$ref"].(string); is && s.Ref != nil {
+		b.lint.shadowed(s, ref, b.doc)
 	}
 	s.Description, _ = raw["description"].(string)
 	if v, has := raw["default"]; has {
@@ -177,7 +182,9 @@ func (b *builder) fillText(s *subschema, raw object) {
 	}
 	s.pattern, _ = s.Pattern.(*pattern)
 	switch {
-	case s.pattern == nil || s.pattern.err == nil:
+	case s.pattern == nil:
+	case s.pattern.err == nil:
+		b.lint.pattern(s, s.pattern)
 	case s.format != "":
 		b.lint.add(s, "has a pattern that is not checked, because %v", s.pattern.err)
 		s.pattern = nil
@@ -263,6 +270,7 @@ func (b *builder) fillEdges(s *subschema) {
 		if p.err != nil {
 			b.refuse(s, "has a pattern for properties that cannot be used: %v", p.err)
 		}
+		b.lint.pattern(s, p)
 		add("patternProperties", p.source, s.PatternProperties[re])
 		s.edges[len(s.edges)-1].pattern = p
 	}
@@ -341,7 +349,7 @@ func (x *envelope) copyOf(s *subschema) *subschema {
 	}
 	c := new(*s)
 	c.Schema, c.edges, c.isChoice = new(*s.Schema), slices.Clone(s.edges), false
-	c.Required, x.copies[s] = nil, c
+	c.Required, c.isTop, x.copies[s] = nil, true, c
 	for i, e := range c.edges {
 		switch {
 		case e.inPlace():

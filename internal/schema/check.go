@@ -53,7 +53,7 @@ func (c *Checker) checkAs(f *File, typ string, data []byte, isBinary bool) (v *V
 			}
 		}
 	}()
-	m.visit = workToVisit
+	m.visit, m.hasRivals = workToVisit, false
 	if parts := f.types[typ]; parts == nil || parts[0].isAnything() || isBinary {
 		err := m.root.Validate(object{typ: opaque{}})
 		if err == nil {
@@ -72,6 +72,7 @@ func (c *Checker) checkAs(f *File, typ string, data []byte, isBinary bool) (v *V
 			return f.violation(flaw.steps(), ruleJSON, flaw.message)
 		}
 		m.visit += workPerLevel*d.deepest + d.longest/4
+		m.hasRivals = d.hasRivals
 	}
 	if err := m.root.Validate(object{typ: decoded}); err != nil {
 		return m.explain(f, err, decoded)

@@ -93,6 +93,10 @@ func TestViolations(t *testing.T) {
 		{`{"properties":{"total":{"minimum":0}}}`, `{"Total":-5,"total":1}`,
 			"json: /total is given again in another case, which some readers take instead"},
 		{`{"properties":{"id":{},"ID":{},"names":{}}}`, `{"id":1,"ID":2,"names":{"Id":1,"a":1,"A":1}}`, ""},
+		{`{"properties":{"id":{},"user":{"properties":{"ID":{}}}}}`, `{"id":1,"ID":2}`,
+			"json: /ID is given again in another case, which some readers take instead"},
+		{`{"properties":{"total":{"minimum":0}}}`, `{"TOTAL":-5}`, "minimum: /TOTAL must be at least 0"},
+		{`{"properties":{"total":{"minimum":0},"by":{}}}`, `{"TOTAL":5,"by":{"Total":-5}}`, ""},
 		{`{"minimum":0}`, `1e9999999999`,
 			"json: the data is a number with more than 400 digits, which most readers cannot represent"},
 		{`{"items":{"type":"integer"}}`, `[1e999999]`,
@@ -183,6 +187,7 @@ func TestTheTopOfAFile(t *testing.T) {
 	}{
 		{file: `{` + a + `,"required":["A","Blob"]}`, typ: "A", data: `1`},
 		{file: `{` + a + `}`, typ: "B", data: `{"a":1,"a":1e999}`},
+		{file: `{` + a + `,"additionalProperties":{"type":"object"}}`, typ: "a", data: `{"blob":1}`},
 		{file: `{` + a + `}`, typ: "B", data: "\xff", isBinary: true},
 		{file: `{` + a + `}`, typ: "A", data: "1", isBinary: true, want: binary},
 		{file: `{` + a + `,"additionalProperties":false}`, typ: "B", want: unknown, closed: true},

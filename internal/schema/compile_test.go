@@ -90,6 +90,35 @@ func TestWarnings(t *testing.T) {
 	}
 }
 
+func TestWarningsOfPartsThatDoNotMeet(t *testing.T) {
+	const closed, more = `{"properties":{"a":{}},"additionalProperties":false}`, `{"properties":{"b":{}}}`
+	pasted := func(own string) string {
+		return `{"$defs":{"a":{"type":"string"}},"properties":{"E":{"type":"object","$defs":{"a":` + own +
+			`},"properties":{"b":{"$ref":"#/$defs/a"}}}}}`
+	}
+	field := func(s string) string { return fileOf(`{"type":"object","properties":{"a":` + s + `}}`) }
+	for _, c := range [][2]string{
+		{field(`{"anyOf":[{"type":"array"},{"type":"null"}],"minLength":1}`), "has minLength, which is ignored"},
+		{field(`{"anyOf":[{"type":"string"},{"type":"null"}],"minLength":1}`), ""},
+		{field(`{"allOf":[{"type":"integer"},{"maxLength":1}]}`), "allOf/1 has maxLength, which is ignored"},
+		{field(`{"pattern":"^[^\\uD800-\\uDFFF]*$"}`), "half of a surrogate pair"},
+		{field(`{"pattern":"^[\\uD800\\uDC00-\\uDBFF\\uDFFF]$"}`), ""},
+		{field(`{"patternProperties":{"/^a/":false}}`), "a pattern that nothing matches"},
+		{field(`{"allOf":[` + closed + `,` + more + `]}`), `a/allOf/0 refuses "b" of #/properties/E/properties/a/allOf/1`},
+		{field(`{"additionalProperties":false,"oneOf":[` + more + `]}`), `properties/a refuses "b"`},
+		{field(`{"oneOf":[` + closed + `,` + more + `]}`), ""},
+		{pasted(`{"type":"integer"}`), "refers to #/$defs/a, and not to the different #/properties/E/$defs/a"},
+		{pasted(`{"type":"string"}`), ""},
+		{`{"required":["E","F"],"properties":{"E":{}}}`, `requires "F", which is not among the event types`},
+		{`{"required":["E"],"allOf":[{"properties":{"E":{}}}]}`, ""},
+	} {
+		got := strings.Join(mustCompile(t, c[0]).Warnings, "; ")
+		if !strings.Contains(got, c[1]) || c[1] == "" && got != "" {
+			t.Errorf("%s: %q, want %q", c[0], got, c[1])
+		}
+	}
+}
+
 // The files in testdata/tools have the shapes that these tools write, and the same event types.
 func TestFilesOfTools(t *testing.T) {
 	const placed = `{"id":"123e4567-e89b-42d3-a456-426614174000","at":"2027-01-01T10:00:00Z","mail":"ann@example.com",` +

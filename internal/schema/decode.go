@@ -31,6 +31,8 @@ type decoder struct {
 	limit   int   // levels of objects and arrays
 	deepest int
 	longest int // of the names of fields
+
+	hasRivals bool // a field is a property in another case
 }
 
 // flaw is why a decoder has refused the text.
@@ -97,15 +99,13 @@ func (d *decoder) object(depth int) (value, *flaw) {
 	if d.peek() != '}' {
 		d.meter.charge(workPerObject)
 	}
-	var lookalikes []string // properties of which the object has another spelling
+	var rivals []string // properties of which the object has another spelling
 	for n := 1; d.peek() != '}'; n++ {
 		d.meter.charge(2 * workPerField)
 		name := d.string()
 		d.longest = max(d.longest, len(name))
-		if d.file != nil && !d.file.fields[name] {
-			properties := d.file.folded[fold(name)]
-			d.meter.charge(4*len(name) + workPerField*len(properties))
-			lookalikes = append(lookalikes, properties...)
+		if d.file != nil {
+			rivals = append(rivals, d.file.names.rivalsOf(name, d.meter)...)
 		}
 		v, f := d.value(depth)
 		if fields[name] = v; f == nil && len(fields) < n {
@@ -115,7 +115,8 @@ func (d *decoder) object(depth int) (value, *flaw) {
 			return nil, f.within(step{token: name})
 		}
 	}
-	for _, name := range lookalikes {
+	d.hasRivals = d.hasRivals || len(rivals) > 0
+	for _, name := range rivals {
 		if _, has := fields[name]; has {
 			return nil, &flaw{[]step{{token: name}}, "is given again in another case, which some readers take instead"}
 		}
@@ -123,9 +124,6 @@ func (d *decoder) object(depth int) (value, *flaw) {
 	d.at++
 	return fields, nil
 }
-
-// fold returns the same text for names that Go's encoding/json takes for one.
-func fold(name string) string { return strings.ToLower(strings.ToUpper(name)) }
 
 func (d *decoder) array(depth int) (value, *flaw) {
 	items := []value{}

@@ -1,6 +1,7 @@
 package schema
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -47,7 +48,8 @@ const maxWarnings = 20
 type lint struct {
 	list    []string
 	more    int
-	formats []string // those that nothing checks
+	formats []string          // those that nothing checks
+	keys    map[string]string // of definitions, by their pointers
 }
 
 func (l *lint) add(s *subschema, format string, args ...any) {
@@ -88,16 +90,10 @@ func (l *lint) keywords(s *subschema, raw object) (asserts []string) {
 		case keyword == "format" && formatNamed(fmt.Sprint(raw[keyword])) == nil:
 		default:
 			asserts = append(asserts, keyword)
-			if k := appliesTo[keyword]; k != 0 && s.Types != nil && kindsNamed(s.Types.ToStrings())&k == 0 {
-				l.add(s, "has %s, which is ignored unless the value is %s", keyword, k)
-			}
 		}
 	}
 	if tuple, _ := raw["items"].([]value); len(tuple) == 1 && raw["additionalItems"] == nil && raw["maxItems"] == nil {
 		l.add(s, "has a list as its items, so only the first item is checked; for all, give the schema itself")
-	}
-	if pattern, _ := raw["pattern"].(string); strings.HasSuffix(pattern, "$\n") || strings.HasPrefix(pattern, "/^") {
-		l.add(s, "has a pattern that nothing matches; leave out slashes around it, and a newline at its end")
 	}
 	if s.Ref != nil && s.Ref.Location == fileURL+"#" {
 		l.add(s, "refers to the top of the file, whose properties are the event types")
@@ -113,6 +109,16 @@ func (l *lint) keywords(s *subschema, raw object) (asserts []string) {
 	return asserts
 }
 
+func (l *lint) pattern(s *subschema, p *pattern) {
+	if strings.HasSuffix(p.source, "$\n") || strings.HasPrefix(p.source, "/^") {
+		l.add(s, "has a pattern that nothing matches; leave out slashes around it, and a newline at its end")
+	}
+	if p.hasSurrogate {
+		l.add(s, `has a pattern with half of a surrogate pair, which no character matches; `+
+			`write the characters above \uFFFF as in [\u{10000}-\u{10FFFF}]`)
+	}
+}
+
 // isMisplacedField reports whether an annotation seems to be the schema of a field with its name.
 func isMisplacedField(raw object, keyword string) bool {
 	field, _ := raw[keyword].(object)
@@ -120,6 +126,95 @@ func isMisplacedField(raw object, keyword string) bool {
 	typ, _ := field["type"].(string)
 	return isObject && slices.Contains(annotations, keyword) && (keyword == "id" && field != nil ||
 		kindsNamed([]string{typ}) != 0 && properties["type"] == nil)
+}
+
+// misapplied warns of keywords for a JSON type that the value cannot have.
+func (l *lint) misapplied(all []*subschema) {
+	known, whole := kindsCache{}, map[*subschema]kinds{} // for a part of an allOf, what all the parts admit
+	for _, s := range all {
+		admitted := cmp.Or(whole[s], known.of(s))
+		for _, e := range s.under("allOf") {
+			whole[e.to] |= admitted
+		}
+		for _, keyword := range s.asserts {
+			if k := appliesTo[keyword]; k != 0 && admitted != 0 && admitted&k == 0 {
+				l.add(s, "has %s, which is ignored unless the value is %s", keyword, k)
+			}
+		}
+	}
+}
+
+// closedParts warns of a field that one part of a subschema describes and another refuses, as far as that is quickly
+// seen.
+func (l *lint) closedParts(all []*subschema) {
+	compareWithin(maxCompareWork/10, func(c *comparison) {
+		warned := map[*subschema]bool{}
+		for _, s := range all {
+			for _, closed := range c.partsOf(s, "$ref", "allOf") {
+				if closed.AdditionalProperties != false || closed.PatternProperties != nil || warned[closed] {
+					continue
+				}
+				for _, other := range c.partsOf(s, "$ref", "allOf", "anyOf", "oneOf", "then", "else") {
+					for _, e := range other.under("properties") {
+						if closed.Properties[e.name] == nil && !e.to.isNothing() && !warned[closed] {
+							warned[closed] = true
+							l.add(closed, `refuses %.40q of %s, because additionalProperties ignores other parts; `+
+								`replace it with "unevaluatedProperties": false in %s`, e.name, other.location(), s.location())
+						}
+					}
+				}
+			}
+		}
+	})
+}
+
+// partsOf returns s and what it leads to through the keywords, which must apply to the same value.
+func (c *comparison) partsOf(s *subschema, keywords ...string) []*subschema {
+	c.meter.charge(workPerValue + 2*workPerField*len(s.edges))
+	parts := []*subschema{s}
+	for _, e := range s.under(keywords...) {
+		parts = append(parts, c.partsOf(e.to, keywords...)...)
+	}
+	return parts
+}
+
+// shadowed warns of a reference that was written for the definitions of one type, before that was pasted into the file.
+func (l *lint) shadowed(s *subschema, ref string, doc value) {
+	fragment, isLocal := strings.CutPrefix(ref, "#/")
+	_, own, _ := strings.Cut(s.Location, "#")
+	name, around := tokensOf("/"+fragment), tokensOf(own)
+	if !isLocal || len(name) != 2 || name[0] != "$defs" && name[0] != "definitions" {
+		return
+	}
+	keyAt := func(tokens []string, v value) string {
+		at := strings.Join(tokens, "/")
+		if l.keys[at] == "" {
+			l.keys[at] = keyOf(v)
+		}
+		return l.keys[at]
+	}
+	var nearest []string
+	var meant value
+	for v, i := doc, 0; i < len(around); i++ {
+		v = lookUp(v, around[i:i+1])
+		if found := lookUp(v, name); found != nil {
+			nearest, meant = slices.Concat(around[:i+1], name), found
+		}
+	}
+	_, target, _ := strings.Cut(s.Ref.Location, "#")
+	if used := tokensOf(target); meant != nil && keyAt(nearest, meant) != keyAt(used, lookUp(doc, used)) {
+		l.add(s, "refers to %s, and not to the different #/%s; move that to the top, under a name of its own",
+			shorten("#"+target, 200), shorten(strings.Join(nearest, "/"), 200))
+	}
+}
+
+// undescribed warns of an event type that a part of the top only requires.
+func (l *lint) undescribed(top *subschema, f *File) {
+	for _, name := range top.Required {
+		if !f.Names(name) && !f.describesOthers && top.AdditionalProperties != false { // keywords reports the latter
+			l.add(top, "requires %.40q, which is not among the event types in properties, and so is not checked", name)
+		}
+	}
 }
 
 // union is a subschema with the name of its discriminator.

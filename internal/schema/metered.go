@@ -19,18 +19,21 @@ type metered struct {
 	visit int    // the work for one visit in the present event
 	key   []byte // see appendKey
 
+	names     spellings
+	hasRivals bool // of the present event; see decoder
+
 	copies   map[*subschema]*jsonschema.Schema
 	sources  map[string]*subschema // by the Location of a copy
 	matchers map[*pattern]*matcher
 	tracks   bool // the library copies a value's names for each subschema, to know which are unevaluated
 }
 
-func newMetered(root *subschema) *metered {
+func newMetered(f *File) *metered {
 	m := &metered{
 		copies: map[*subschema]*jsonschema.Schema{}, sources: map[string]*subschema{},
-		matchers: map[*pattern]*matcher{},
+		matchers: map[*pattern]*matcher{}, names: f.names,
 	}
-	m.root = m.copyOf(root)
+	m.root = m.copyOf(f.root)
 	return m
 }
 
@@ -72,6 +75,9 @@ func (m *metered) copyOf(s *subschema) *jsonschema.Schema {
 	for _, e := range s.edges {
 		g.count(e)
 		m.attach(c, e, m.copyOf(e.to))
+	}
+	if c.Properties != nil && !s.isTop {
+		c.Extensions = append(c.Extensions, respelt{m, c.Properties})
 	}
 	return c
 }

@@ -26,6 +26,7 @@ type pattern struct {
 	prog            *syntax.Prog
 	looks           []*pattern // by the number of their group, from 1
 	behind, negated bool       // set for a lookaround
+	hasSurrogate    bool       // it names half of a pair of UTF-16, which no character is
 }
 
 func (p *pattern) String() string { return p.source }
@@ -49,7 +50,7 @@ func (ps *patterns) compile(source string) (jsonschema.Regexp, error) {
 		p = &pattern{source: source}
 		if ps.size += 2 * len(source); ps.size > maxPatternSize {
 			p.err = errPatternsTooLarge
-		} else if t := (translator{rest: source, all: ps}); t.body(p, 0) && t.rest != "" {
+		} else if t := (translator{rest: source, all: ps, whole: p}); t.body(p, 0) && t.rest != "" {
 			p.err = errors.New("it has a ) without a (")
 		}
 		ps.known[source] = p
@@ -61,6 +62,7 @@ func (ps *patterns) compile(source string) (jsonschema.Regexp, error) {
 type translator struct {
 	rest  string
 	all   *patterns
+	whole *pattern
 	folds bool // a flag may have turned on case folding
 
 	leading  string // the flags at the start of the pattern, which apply in lookarounds too
@@ -196,6 +198,7 @@ func (t *translator) escape(inClass bool) string {
 		if second, err := strconv.ParseUint(m[3], 16, 32); err == nil {
 			first = uint64(utf16.DecodeRune(rune(first), rune(second)))
 		}
+		t.whole.hasSurrogate = t.whole.hasSurrogate || utf16.IsSurrogate(rune(first))
 		return fmt.Sprintf(`\x{%x}`, first)
 	}
 	if m := property.FindStringSubmatch(t.rest); m != nil {

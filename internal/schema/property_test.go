@@ -177,7 +177,7 @@ func (d dice) change(file object) {
 func hasOnlyDeclared(v value, all []*subschema) bool {
 	for i := 0; i < len(all); i++ {
 		for _, e := range all[i].under("$ref", "allOf", "anyOf", "oneOf") {
-			m := newMetered(e.to)
+			m := newMetered(&File{root: e.to})
 			if m.meter.start(nil); m.root.Validate(v) == nil {
 				all = append(all, e.to)
 			}

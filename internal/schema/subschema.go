@@ -23,6 +23,7 @@ type subschema struct {
 	format   string  // only formatNamed knows whether it is checked
 	pattern  *pattern
 	height   int  // of the subschemas that apply to the same value; negative while they are walked
+	isTop    bool // its properties are event types
 	isChoice bool // it is an alternative of anyOf or oneOf
 }
 

@@ -238,7 +238,7 @@ func digitsOf(n *big.Rat) string {
 var looksLikeAName = regexp.MustCompile(`^[\pL_$@][\pL_$-]*\d{0,2}$`)
 
 func (f *File) violation(path []step, rule, message string) *Violation {
-	pointer := pointerTo(path, func(name string) bool { return f.fields[name] })
+	pointer := pointerTo(path, f.names.has)
 	return &Violation{Path: pointer, Rule: rule, Message: cmp.Or(pointer, "the data") + " " + message}
 }
 

@@ -37,6 +37,19 @@ func collisions(n int) string {
 	return strings.Join(items, ",")
 }
 
+// spelt returns fields whose names are the name with some letters in upper case.
+func spelt(name string, n int) string {
+	fields := make([]string, n)
+	for i := range fields {
+		letters := []byte(name)
+		for at := range letters {
+			letters[at] -= byte((i+1)>>at&1) * ('a' - 'A')
+		}
+		fields[i] = `"` + string(letters) + `":1`
+	}
+	return strings.Join(fields, ",")
+}
+
 type worstCase struct{ name, file, data, rule string }
 
 // worstCases are events that would take the library alone seconds or gigabytes, and large ones that must fit.
@@ -83,6 +96,8 @@ func worstCases() []worstCase {
 		{"unevaluated fields", fileOf(`{"unevaluatedProperties":false,"allOf":[` + repeated(`{"type":"string"}`, 1000) + `]}`),
 			fields, "cost"},
 		{"patterns of fields", fileOf(`{"patternProperties":{` + numbered(`"^x%d":{"type":"null"}`, 500) + `}}`), fields, "cost"},
+		{"spellings of a field", withDefs(`"a":{"type":"object","properties":{"abcdefghijklmnop":` + self + `}}`),
+			"{" + spelt("abcdefghijklmnop", 40_000) + "}", "type"},
 		{"large enum", fileOf(`{"items":{"enum":[` + numbered("%d", 20_000) + `]}}`), "[" + repeated("19999", 100_000) + "]", ""},
 	}
 }
