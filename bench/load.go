@@ -85,6 +85,9 @@ func (w workload) connect(s system) (conns []client, err error) {
 	return conns, nil
 }
 
+// shownFailures is how many failed appends of a run are printed. The report has only their number.
+const shownFailures = 3
+
 // run lets all clients append for the given length of time. With a rate, they try to make that many appends
 // per second in total. Without one, they append as fast as they can.
 func (w workload) run(
@@ -109,7 +112,10 @@ func (w workload) run(
 				switch {
 				case ctx.Err() != nil:
 				case err != nil:
-					failed.Add(1)
+					if failed.Add(1) <= shownFailures {
+						fmt.Printf("%s: an append to store %d through client %d failed after %s: %v\n",
+							s.name(), w.first+n%w.stores, i, time.Since(began).Round(time.Millisecond), err)
+					}
 					lastErr.Store(&err)
 					wait(ctx, time.Millisecond)
 				case counting.Load():
