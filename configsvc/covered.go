@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tidwall/btree"
+	"github.com/tidwall/btree/v2"
 
 	"github.com/quorate/quorate/api"
 )
@@ -113,7 +113,7 @@ func fillUp(names []string, pattern, after string, o *order) []string {
 // follow updates c for a store that was created or dropped, and returns the patterns whose stores have changed.
 func (c *covered) follow(e *entry, o *order) (changed []string) {
 	for pattern := range c.index.matching(e.name) {
-		names, _ := c.stores.Get(pattern)
+		names := c.stores.Get(pattern)
 		switch i, found := slices.BinarySearch(names, e.name); {
 		case found && e.deleted:
 			full, last := len(names) == MaxCovered, names[len(names)-1]

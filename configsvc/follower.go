@@ -112,7 +112,7 @@ func (p *projection) followUser(name string, at time.Time) {
 			continue
 		}
 		var patterns []string
-		if u := userIn(&p.members.names, name); u != nil {
+		if u := p.members.names.Get(name); u != nil {
 			patterns = ReachOf(u.Grants)
 		}
 		p.followers[id] = r.holding(patterns, at)

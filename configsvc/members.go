@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/tidwall/btree"
+	"github.com/tidwall/btree/v2"
 
 	"github.com/quorate/quorate/api"
 )
@@ -70,7 +70,7 @@ func (m *members) apply(e api.Event) error {
 
 // signerAfter returns the user's signer after a change, see userChange.
 func (m *members) signerAfter(name string, change *api.Signer) *api.Signer {
-	switch old := userIn(&m.names, name); {
+	switch old := m.names.Get(name); {
 	case change != nil && len(change.Keys) > 0:
 		return change
 	case change == nil && old != nil:
@@ -82,7 +82,7 @@ func (m *members) signerAfter(name string, change *api.Signer) *api.Signer {
 // replace sets the record of a user; nil removes it.
 func (m *members) replace(name string, user *User) {
 	before, now := &User{}, &User{}
-	if old := userIn(&m.names, name); old != nil {
+	if old := m.names.Get(name); old != nil {
 		before = old
 	}
 	if user == nil {
@@ -93,7 +93,7 @@ func (m *members) replace(name string, user *User) {
 	}
 	reindex := func(table *btree.Map[string, *User], old, next []string) {
 		for _, proof := range old {
-			if userIn(table, proof) == before {
+			if table.Get(proof) == before {
 				table.Delete(proof)
 			}
 		}
@@ -134,7 +134,7 @@ func (m *members) table(o *order) *Users {
 	m.serial++
 	u := &Users{
 		Decided: m.decided, Required: m.auth.Required, NameUsers: !m.auth.Unnamed,
-		userTables: m.copy(), stores: *m.covered.stores.Copy(), serial: m.serial, touched: m.touched,
+		userTables: m.copy(), stores: *m.covered.stores.Clone(), serial: m.serial, touched: m.touched,
 		Position: m.position,
 	}
 	m.changed, m.touched = false, touched{}

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tidwall/btree"
+	"github.com/tidwall/btree/v2"
 
 	"github.com/quorate/quorate/api"
 )
@@ -88,8 +88,8 @@ type userTables struct {
 
 func (t *userTables) copy() userTables {
 	return userTables{
-		*t.names.Copy(), *t.keys.Copy(), *t.tokens.Copy(), *t.certificates.Copy(),
-		*t.signers.Copy(), *t.versions.Copy(), t.admins,
+		*t.names.Clone(), *t.keys.Clone(), *t.tokens.Clone(), *t.certificates.Clone(),
+		*t.signers.Clone(), *t.versions.Clone(), t.admins,
 	}
 }
 
@@ -109,21 +109,16 @@ type Users struct {
 // Empty reports whether there is no user.
 func (u *Users) Empty() bool { return u.names.Len() == 0 }
 
-func userIn(table *btree.Map[string, *User], key string) *User {
-	user, _ := table.Get(key)
-	return user
-}
-
 // Named returns the user of the name, or nil.
-func (u *Users) Named(name string) *User { return userIn(&u.names, name) }
+func (u *Users) Named(name string) *User { return u.names.Get(name) }
 
 // WithKey returns the user who has the public key, or nil.
-func (u *Users) WithKey(key string) *User { return userIn(&u.keys, key) }
+func (u *Users) WithKey(key string) *User { return u.keys.Get(key) }
 
 // WithToken returns the user who has the token, or nil. The name may be left out.
 func (u *Users) WithToken(name, token string) *User {
 	hash := sha256.Sum256([]byte(token))
-	if user := userIn(&u.tokens, hex.EncodeToString(hash[:])); user != nil && (name == "" || name == user.Name) {
+	if user := u.tokens.Get(hex.EncodeToString(hash[:])); user != nil && (name == "" || name == user.Name) {
 		return user
 	}
 	return nil
@@ -132,7 +127,7 @@ func (u *Users) WithToken(name, token string) *User {
 // WithCertificate returns the user who has a certificate with one of the names, or nil.
 func (u *Users) WithCertificate(names []string) *User {
 	for _, name := range names {
-		if user := userIn(&u.certificates, name); user != nil {
+		if user := u.certificates.Get(name); user != nil {
 			return user
 		}
 	}
@@ -141,7 +136,7 @@ func (u *Users) WithCertificate(names []string) *User {
 
 // WithSigner returns the user whose signer has the issuer and the audience, or nil.
 func (u *Users) WithSigner(issuer, audience string) *User {
-	return userIn(&u.signers, signerKey(issuer, audience))
+	return u.signers.Get(signerKey(issuer, audience))
 }
 
 // signerKey is unambiguous, since a signer's names have no control characters.
@@ -155,18 +150,13 @@ func (u *User) signerKeys() []string {
 }
 
 // Keys yields all public keys.
-func (u *Users) Keys() iter.Seq[string] {
-	return func(yield func(string) bool) {
-		u.keys.Scan(func(key string, _ *User) bool { return yield(key) })
-	}
-}
+func (u *Users) Keys() iter.Seq[string] { return u.keys.Keys() }
 
 // Stores returns the stores that must be listed by name in NATS permissions for the patterns of a user's
 // grants, in name order.
 func (u *Users) Stores(grants []api.Grant) (names []string) {
 	for pattern := range writtenOut(grants) {
-		covered, _ := u.stores.Get(pattern)
-		names = append(names, covered...)
+		names = append(names, u.stores.Get(pattern)...)
 	}
 	slices.Sort(names)
 	return slices.Compact(names)
@@ -194,18 +184,16 @@ func (u *Users) Page(q api.UsersRequest, bytes int) (page []api.UserRecord, next
 		}
 		return page, ""
 	}
-	u.names.Ascend(q.After, func(name string, user *User) bool {
+	for name, user := range u.names.Ascend(q.After) {
 		if name == q.After {
-			return true
+			continue
 		}
 		if n := len(page); n > 0 && (n == q.Limit || bytes < 0) {
-			next = page[n-1].User
-			return false
+			return page, page[n-1].User
 		}
 		page, bytes = append(page, user.record()), bytes-user.leastBytes()
-		return true
-	})
-	return page, next
+	}
+	return page, ""
 }
 
 // leastBytes returns a lower bound on the size of the user's record in a reply.

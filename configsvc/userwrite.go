@@ -63,13 +63,13 @@ func (s *Service) PutUser(
 			}
 		}
 		for _, hash := range r.Tokens {
-			if other := userIn(&now.tokens, hash); other != nil && other.Name != name {
+			if other := now.tokens.Get(hash); other != nil && other.Name != name {
 				return "", nil, api.ErrBadRequest.With("one of the tokens is that of user %s; "+
 					"each user has tokens of its own", other.Name)
 			}
 		}
 		for _, cert := range r.Certificates {
-			if other := userIn(&now.certificates, cert); other != nil && other.Name != name {
+			if other := now.certificates.Get(cert); other != nil && other.Name != name {
 				return "", nil, api.ErrBadRequest.With("certificates with the name %s are user %s's; "+
 					"each user has names of its own", cert, other.Name)
 			}
@@ -206,7 +206,7 @@ func (s *Service) changeUsers(
 			return 0, err
 		}
 		expected := int64(api.ExpectNoStream)
-		if v, ok := now.versions.Get(to.stream); ok {
+		if v, ok := now.versions.Lookup(to.stream); ok {
 			expected = int64(v)
 		}
 		data, merr := json.Marshal(change)

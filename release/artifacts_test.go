@@ -92,7 +92,7 @@ func TestImageNames(t *testing.T) {
 }
 
 func TestSBOM(t *testing.T) {
-	const raft, yaml = "github.com/hashicorp/raft", "go.yaml.in/yaml/v3"
+	const raft, yaml = "github.com/hashicorp/raft", "go.yaml.in/yaml/v4"
 	s := &source{dir: "..", version: "1.2.0"}
 	raw, err := s.sbom([]*program{someProgram("amd64", raft), someProgram("arm64", raft, yaml)})
 	check(t, err)

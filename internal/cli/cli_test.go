@@ -78,6 +78,18 @@ func TestThreeWaysToSayIt(t *testing.T) {
 	}
 }
 
+func TestACommentNeedsNoSpaceAfterAQuote(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "q.yaml")
+	text := "\ufeff# für später\r\nname: \"n7\"#one\r\njoin: [a:1]#two\r\nzone: 'b'#three"
+	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	got, err := parseServer(t, "--config", file)
+	if err != nil || got.Name != "n7" || got.Zone != "b" || len(got.Join) != 1 {
+		t.Errorf("%v %+v", err, got)
+	}
+}
+
 func TestBadFiles(t *testing.T) {
 	for text, says := range map[string]string{
 		"nmae: x": "nmae", "name: {a: b}": "section",

@@ -172,6 +172,7 @@ func TestFromText(t *testing.T) {
 	for text, want := range map[string]string{
 		"b: 1\na: [x, 'y', 1.10, 0x1f, ~, True, yes, 2027-01-01, 9007199254740993]\n200: \"<\"": `{"b":1,"a":["x","y",1.10,31,null,true,"yes","2027-01-01",9007199254740993],"200":"<"}`,
 		"---\r\nm: &m {a: 1, b: 2}\r\nn:\r\n  <<: *m\r\n  b: 3\r\no: *m\r\n---\r\n":             `{"m":{"a":1,"b":2},"n":{"b":3,"a":1},"o":{"a":1,"b":2}}`,
+		`a: "\/"`:               `{"a":"/"}`,
 		"%YAML 1.2\n---\na: 1":  `{"a":1}`,
 		"\ufeff{\"a\": 1}\n":    `{"a": 1}`,
 		"{\"a\": 1,\n}":         "it is not JSON",

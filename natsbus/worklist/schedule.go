@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"time"
 
-	"github.com/tidwall/btree"
+	"github.com/tidwall/btree/v2"
 )
 
 // lane is a queue of stores, in the order in which they are due.
@@ -28,7 +28,7 @@ type place struct {
 // stores delay those that have changed.
 type schedule struct {
 	began time.Time
-	lanes [lanes]*btree.BTreeG[*store]
+	lanes [lanes]*btree.Table[*store]
 	turn  lane
 	last  uint64 // the highest number of a place
 }
@@ -36,9 +36,9 @@ type schedule struct {
 func newSchedule() schedule {
 	s := schedule{began: time.Now()}
 	for i := range s.lanes {
-		s.lanes[i] = btree.NewBTreeGOptions(func(a, b *store) bool {
-			return cmp.Or(cmp.Compare(a.at, b.at), cmp.Compare(a.number, b.number)) < 0
-		}, btree.Options{NoLocks: true})
+		s.lanes[i] = btree.NewTableOptions(btree.TableOptions[*store]{Compare: func(a, b *store) int {
+			return cmp.Or(cmp.Compare(a.at, b.at), cmp.Compare(a.number, b.number))
+		}})
 	}
 	return s
 }
@@ -71,18 +71,22 @@ func (s *schedule) remove(st *store) {
 }
 
 // take removes and returns the next store that is due in one of the first n lanes, and is not excepted.
-func (s *schedule) take(now time.Time, n lane, except map[string]bool) (next *store) {
+func (s *schedule) take(now time.Time, n lane, except map[string]bool) *store {
 	for range n {
 		s.turn = (s.turn + 1) % n
-		s.lanes[s.turn].Scan(func(st *store) bool {
-			if st.at <= now.Sub(s.began) && !except[st.name] {
-				next = st
-			}
-			return next == nil && except[st.name]
-		})
-		if next != nil {
-			s.remove(next)
-			return next
+		if st := s.head(s.turn, except); st != nil && s.isDue(st, now) {
+			s.remove(st)
+			return st
+		}
+	}
+	return nil
+}
+
+// head returns the first store of the lane that is not excepted, or nil.
+func (s *schedule) head(l lane, except map[string]bool) *store {
+	for st := range s.lanes[l].All() {
+		if !except[st.name] {
+			return st
 		}
 	}
 	return nil
@@ -96,12 +100,13 @@ func (s *schedule) isDue(st *store, now time.Time) bool {
 func (s *schedule) first(now time.Time, n lane, except map[string]bool, most int) (names []string) {
 	var due [lanes][]string
 	for i, l := range s.lanes[:n] {
-		l.Scan(func(st *store) bool {
-			if s.isDue(st, now) && !except[st.name] {
+		for st := range l.All() {
+			if !s.isDue(st, now) || len(due[i]) == most {
+				break
+			} else if !except[st.name] {
 				due[i] = append(due[i], st.name)
 			}
-			return s.isDue(st, now) && len(due[i]) < most
-		})
+		}
 	}
 	s.turn = (s.turn + 1) % lanes
 	for i := range most {
@@ -116,13 +121,10 @@ func (s *schedule) first(now time.Time, n lane, except map[string]bool, most int
 
 // next returns when the first store that take could return is due, and whether there is one.
 func (s *schedule) next(n lane, except map[string]bool) (at time.Time, found bool) {
-	for _, l := range s.lanes[:n] {
-		l.Scan(func(st *store) bool {
-			if due := s.began.Add(st.at); !except[st.name] && (!found || due.Before(at)) {
-				at, found = due, true
-			}
-			return except[st.name]
-		})
+	for l := range n {
+		if st := s.head(l, except); st != nil && (!found || s.began.Add(st.at).Before(at)) {
+			at, found = s.began.Add(st.at), true
+		}
 	}
 	return at, found
 }
@@ -130,13 +132,12 @@ func (s *schedule) next(n lane, except map[string]bool) (at time.Time, found boo
 // due counts the stores that are due, up to most.
 func (s *schedule) due(now time.Time, most int) (n int) {
 	for _, l := range s.lanes {
-		l.Scan(func(st *store) bool {
-			if n == most || st.at > now.Sub(s.began) {
-				return false
+		for st := range l.All() {
+			if n == most || !s.isDue(st, now) {
+				break
 			}
 			n++
-			return true
-		})
+		}
 	}
 	return n
 }

@@ -7,7 +7,7 @@ import (
 	"hash/crc32"
 	"strings"
 
-	"github.com/tidwall/btree"
+	"github.com/tidwall/btree/v2"
 	bolt "go.etcd.io/bbolt"
 )
 
@@ -48,7 +48,7 @@ func (m *memtable) put(key string, sealed []byte) {
 // showKeys makes the batch's changes to keys visible to readers. The FSM's mu is held.
 func (m *memtable) showKeys() {
 	if m.touched {
-		m.shownKeys, m.touched = m.keys.Copy(), false
+		m.shownKeys, m.touched = m.keys.Clone(), false
 	}
 }
 
@@ -56,7 +56,7 @@ func (m *memtable) undoKeys() {
 	if m.touched {
 		m.keys, m.touched = nil, false
 		if m.shownKeys != nil {
-			m.keys = m.shownKeys.Copy()
+			m.keys = m.shownKeys.Clone()
 		}
 	}
 }
@@ -67,15 +67,17 @@ func (m *memtable) writeKeys(tx *bolt.Tx) (err error) {
 		return nil
 	}
 	b := tx.Bucket(bucketKeys)
-	m.keys.Scan(func(key string, sealed []byte) bool {
+	for key, sealed := range m.keys.All() {
 		if sealed == nil {
 			err = b.Delete([]byte(key))
 		} else {
 			err = b.Put([]byte(key), sealed)
 		}
-		return err == nil
-	})
-	return err
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // key returns the value under the key, or nil if there is none. The value may share the readTx's memory.
@@ -95,7 +97,7 @@ func (v *readTx) has(key string) (bool, error) {
 func (v *readTx) sealed(key string) ([]byte, error) {
 	for _, m := range []*keyMap{v.upperKeys, v.lowerKeys} {
 		if m != nil {
-			if sealed, ok := m.Get(key); ok {
+			if sealed, ok := m.Lookup(key); ok {
 				return sealed, nil
 			}
 		}
@@ -182,8 +184,8 @@ func (v *readTx) scan(prefix, from string, fn func(key string, sealed []byte) (m
 			key, sealed, layer = string(k), value, 1
 		}
 		for _, l := range []*layerKeys{lower, upper} { // an upper layer hides what is below it
-			if l.ok && (layer == 0 || l.it.Key() <= key) {
-				key, sealed, layer = l.it.Key(), l.it.Value(), 2
+			if l.ok && (layer == 0 || l.key <= key) {
+				key, sealed, layer = l.key, l.sealed, 2
 			}
 		}
 		if layer == 0 || !strings.HasPrefix(key, prefix) {
@@ -194,8 +196,8 @@ func (v *readTx) scan(prefix, from string, fn func(key string, sealed []byte) (m
 			return nil
 		}
 		for _, l := range []*layerKeys{lower, upper} {
-			if l.ok && l.it.Key() == key {
-				l.ok = l.it.Next()
+			if l.ok && l.key == key {
+				l.key, l.sealed, l.ok = l.keys.SeekNext(key)
 			}
 		}
 		if k != nil && string(k) == key {
@@ -212,15 +214,16 @@ func (v *readTx) scan(prefix, from string, fn func(key string, sealed []byte) (m
 
 // layerKeys walks the keys of one memtable.
 type layerKeys struct {
-	it btree.MapIter[string, []byte]
-	ok bool
+	keys   *keyMap
+	key    string
+	sealed []byte
+	ok     bool
 }
 
 func seekKeys(m *keyMap, from string) *layerKeys {
-	l := &layerKeys{}
+	l := &layerKeys{keys: m}
 	if m != nil {
-		l.it = m.Iter()
-		l.ok = l.it.Seek(from)
+		l.key, l.sealed, l.ok = m.Seek(from)
 	}
 	return l
 }

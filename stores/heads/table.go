@@ -3,10 +3,11 @@ package heads
 import (
 	"iter"
 	"math/rand/v2"
+	"slices"
 	"strconv"
 	"sync"
 
-	"github.com/tidwall/btree"
+	"github.com/tidwall/btree/v2"
 
 	"github.com/quorate/quorate/internal/base/watch"
 )
@@ -189,14 +190,14 @@ func (t *Table) All() iter.Seq[*Row] {
 // WithDropped is All with the rows of deleted stores.
 func (t *Table) WithDropped() []*Row {
 	t.refresh()
-	return t.snapshot(&t.shown).Values()
+	return slices.Collect(t.snapshot(&t.shown).Values())
 }
 
 // snapshot returns a copy of the rows. It is cheap, because the B-tree is copy-on-write.
 func (t *Table) snapshot(o *order) *order {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return o.Copy()
+	return o.Clone()
 }
 
 // Query asks for the rows that have changed.
@@ -238,11 +239,11 @@ func (t *Table) Since(q Query) Page {
 	if q.own {
 		rows = &t.own
 	}
-	t.snapshot(rows).Ascend(p.Next.Change+1, func(change uint64, r *Row) bool {
+	for change, r := range t.snapshot(rows).Ascend(p.Next.Change + 1) {
 		if q.Wanted == nil || q.Wanted(r) {
 			if room <= 0 {
 				p.End = false
-				return false
+				break
 			}
 			p.Rows, room = append(p.Rows, r), room-1
 			if q.Weight != nil {
@@ -250,7 +251,6 @@ func (t *Table) Since(q Query) Page {
 			}
 		}
 		p.Next.Change = change
-		return true
-	})
+	}
 	return p
 }

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 )
 
 // kubeManifest is what the tests need of deploy/kubernetes.yaml, with the field names that Kubernetes uses.
