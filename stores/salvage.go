@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"strings"
 
 	"github.com/quorate/quorate/internal/base/english"
 	"github.com/quorate/quorate/raftnode"
@@ -18,7 +19,12 @@ type Salvage struct {
 	*fsm.Salvage
 	// Lacks says why the last writes may be missing. It is nil if the whole log was applied.
 	Lacks error
+	// Marked says why the node has set the replica aside, if it has.
+	Marked string
 }
+
+// Differs reports whether a majority of the replicas had other data, so that even sound events may be wrong.
+func (s *Salvage) Differs() bool { return strings.Contains(s.Marked, replica.ErrDiffers.Error()) }
 
 // SalvageOnDisk opens a replica, even if its node has set it aside, and changes nothing. The error is fs.ErrNotExist if
 // the replica has no state file.
@@ -32,7 +38,7 @@ func SalvageOnDisk(dir string, log wal.Log, id wal.GroupID) (*Salvage, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Salvage{Salvage: state}
+	s := &Salvage{Salvage: state, Marked: found.Marked}
 	if found.Broken != "" { // there may be a gap between the state and the log
 		s.Lacks = fmt.Errorf("its log was left out (%s)", found.Broken)
 		return s, nil

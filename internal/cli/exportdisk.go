@@ -10,6 +10,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/base/english"
+	"github.com/quorate/quorate/internal/base/shell"
 	"github.com/quorate/quorate/internal/server/recovery"
 )
 
@@ -28,6 +29,9 @@ func (c *exportCmd) fromDisk(e *env) (exported, error) {
 		return exported{}, err
 	}
 	defer replica.Close()
+	if replica.Marked != "" {
+		fmt.Fprintf(e.stderr, "quorate: the node has set this replica aside: %s\n", shell.Cell(replica.Marked))
+	}
 	if len(others) > 0 {
 		fmt.Fprintf(e.stderr, "quorate: the replicas on %s may have events that this one lacks\n",
 			strings.Join(others, ", "))
@@ -38,6 +42,10 @@ func (c *exportCmd) fromDisk(e *env) (exported, error) {
 		return done, err
 	}
 	var lacks []string
+	if replica.Differs() {
+		lacks = append(lacks, "the other replicas have different events, so these may be wrong, and you should "+
+			"export another disk")
+	}
 	if skipper.skipped > 0 {
 		lacks = append(lacks, english.Count(skipper.skipped, "position")+" could not be read")
 	}

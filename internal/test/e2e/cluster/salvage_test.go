@@ -10,6 +10,7 @@ import (
 	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/internal/test/e2e"
 	"github.com/quorate/quorate/internal/test/testcluster"
+	"github.com/quorate/quorate/stores/replica"
 )
 
 // exportFails runs quorate export, which must fail with the texts, and returns its standard output.
@@ -73,13 +74,14 @@ func TestAClosedStoreIsExportedFromItsDisk(t *testing.T) {
 	})
 }
 
-// The export of a sound replica is that of the cluster, and names the nodes that may have more.
+// The export of a sound replica is that of the cluster, and names the nodes that may have more. That of a replica that
+// differs fails.
 func TestASoundStoreIsExportedFromItsDisk(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 3))
 		s.Create("orders", api.StoreOptions{Nodes: "n1,n2"})
 		s.Write("orders")
-		want := s.command("export", "orders")
+		want, files := s.command("export", "orders"), filesOfStore(t, s.Cl, "orders")
 		for _, n := range s.Nodes {
 			n.Kill()
 		}
@@ -87,5 +89,10 @@ func TestASoundStoreIsExportedFromItsDisk(t *testing.T) {
 		if code != 0 || got != want || got == "" || !strings.Contains(stderr, "the replicas on n1 may have") {
 			t.Errorf("exit code %d, %s%swant %s", code, stderr, got, want)
 		}
+		mark := filepath.Join(filepath.Dir(files.path(s.Nodes[1])), replica.DamagedFile)
+		if err := os.WriteFile(mark, []byte(replica.ErrDiffers.Error()+" in position 1"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		s.exportFails([]string{"orders", "--data", s.Nodes[1].Data}, "aside: damaged", "position 1", "may be wrong")
 	})
 }
