@@ -60,6 +60,7 @@ func readSchema(e *env, path string) (*schema.File, json.RawMessage, error) {
 		in = f
 	}
 	var text, raw []byte
+	var warnings []string
 	in, err := shell.OpenText(in)
 	if err == nil {
 		text, err = io.ReadAll(io.LimitReader(in, maxSchemaText+1))
@@ -67,7 +68,7 @@ func readSchema(e *env, path string) (*schema.File, json.RawMessage, error) {
 	if len(text) > maxSchemaText {
 		err = fmt.Errorf("it has more than %d MiB; is it the right file?", maxSchemaText>>20)
 	} else if err == nil {
-		raw, err = schema.FromText(text, slices.Contains([]string{".yaml", ".yml"},
+		raw, warnings, err = schema.FromText(text, slices.Contains([]string{".yaml", ".yml"},
 			strings.ToLower(filepath.Ext(path))))
 	}
 	if err != nil {
@@ -77,7 +78,7 @@ func readSchema(e *env, path string) (*schema.File, json.RawMessage, error) {
 	if refused != nil {
 		return nil, nil, refused
 	}
-	for _, warning := range file.Warnings {
+	for _, warning := range append(warnings, file.Warnings...) {
 		fmt.Fprintln(e.stderr, "quorate: warning:", shell.Cell(warning))
 	}
 	return file, api.CompactJSON(raw), nil

@@ -55,15 +55,19 @@ func (b *builder) file(compiled *jsonschema.Schema) (*File, error) {
 	if b.err != nil {
 		return nil, b.err
 	}
-	f := &File{types: map[string][]*subschema{}, names: spellingsOf(b.all)}
+	f := &File{types: map[string][]*subschema{}, fields: map[string]bool{}}
 	for _, s := range b.all {
 		not := s.child("not")
-		s.mergeLiterals()
+		if s.mergeLiterals(); tracksEvaluated(s) {
+			s.track()
+		}
 		if s.declared = s.kinds; not != nil && not.isAnything() { // so tools write false, and people retire a type
 			s.kinds = 0
 		}
 		for _, e := range s.edges {
-			if e.keyword == "anyOf" || e.keyword == "oneOf" {
+			if e.keyword == "properties" {
+				f.fields[fold(e.name)] = true
+			} else if e.keyword == "anyOf" || e.keyword == "oneOf" {
 				e.to.resolved().isChoice = e.to.resolved().Bool == nil
 			}
 		}
@@ -76,13 +80,16 @@ func (b *builder) file(compiled *jsonschema.Schema) (*File, error) {
 		return nil, errors.New("it names no event type; " + topHint)
 	}
 	b.lint.types(f)
+	if b.err == nil {
+		b.lint.values(f)
+	}
 	for _, s := range b.all {
 		if top.copies[s] != nil {
 			b.lint.undescribed(s, f)
 		}
 	}
 	f.Warnings = b.lint.warnings()
-	f.copies.New = func() any { return newMetered(f) }
+	f.copies.New = func() any { return newMetered(f.root) }
 	return f, b.err
 }
 
@@ -113,7 +120,7 @@ func (b *builder) fill(s *subschema) {
 	}
 	s.Description, _ = raw["description"].(string)
 	if v, has := raw["default"]; has {
-		s.assumed = new(memberOf(v))
+		s.assumed = new(memberOf(withoutNulls(v)))
 	}
 	if s.DraftVersion < 2019 && s.Ref != nil { // these drafts ignore its neighbours, and the library only most of them
 		*s.Schema = jsonschema.Schema{Location: s.Location, Description: s.Description, Ref: s.Ref}
@@ -141,6 +148,21 @@ func (b *builder) fill(s *subschema) {
 			b.refuse(s, "has a %s of more than 18 digits; leave it out", keyword)
 		}
 	}
+}
+
+// withoutNulls leaves out the fields that readers treat as missing.
+func withoutNulls(v value) value {
+	fields, is := v.(object)
+	if !is {
+		return v
+	}
+	rest := object{}
+	for name, field := range fields {
+		if field != nil {
+			rest[name] = withoutNulls(field)
+		}
+	}
+	return rest
 }
 
 func isCount(keyword string) bool {
@@ -191,9 +213,7 @@ func (b *builder) fillText(s *subschema, raw object) {
 	default:
 		b.refuse(s, "has a pattern that cannot be used: %v", s.pattern.err)
 	}
-	if s.format != "" && formatNamed(s.format) == nil && s.pattern == nil {
-		b.lint.formats = append(b.lint.formats, shorten(s.format, 40))
-	}
+	b.lint.text(s, encoding)
 }
 
 func (b *builder) fillEdges(s *subschema) {
@@ -274,6 +294,14 @@ func (b *builder) fillEdges(s *subschema) {
 		add("patternProperties", p.source, s.PatternProperties[re])
 		s.edges[len(s.edges)-1].pattern = p
 	}
+	for i, e := range s.edges {
+		if sorted != nil && (e.keyword == "additionalProperties" || e.keyword == "unevaluatedProperties") {
+			if e.to.Location == "" { // it is shared
+				s.edges[i].to = new(*e.to)
+			}
+			s.edges[i].to.endsMap = true
+		}
+	}
 }
 
 // measure refuses a subschema that applies to a value through itself, or through too many others.
@@ -305,7 +333,7 @@ func (s *subschema) mergeLiterals() {
 		return
 	}
 	for _, e := range choices {
-		if e.keyword != choices[0].keyword || e.to.values == nil || len(e.to.values.list) > 1 ||
+		if e.keyword != choices[0].keyword || e.to.values == nil ||
 			slices.ContainsFunc(e.to.asserts, func(k string) bool {
 				return k != "type" && k != "const" &&
 					k != "enum"

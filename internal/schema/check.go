@@ -53,7 +53,7 @@ func (c *Checker) checkAs(f *File, typ string, data []byte, isBinary bool) (v *V
 			}
 		}
 	}()
-	m.visit, m.hasRivals = workToVisit, false
+	m.visit = workToVisit
 	if parts := f.types[typ]; parts == nil || parts[0].isAnything() || isBinary {
 		err := m.root.Validate(object{typ: opaque{}})
 		if err == nil {
@@ -66,13 +66,12 @@ func (c *Checker) checkAs(f *File, typ string, data []byte, isBinary bool) (v *V
 	var decoded value
 	if len(data) > 0 {
 		m.meter.charge(3 * len(data))
-		d := decoder{text: string(data), meter: &m.meter, limit: maxDataDepth, file: f}
+		d := decoder{text: string(data), meter: &m.meter, limit: maxDataDepth}
 		var flaw *flaw
 		if decoded, flaw = d.value(0); flaw != nil {
 			return f.violation(flaw.steps(), ruleJSON, flaw.message)
 		}
 		m.visit += workPerLevel*d.deepest + d.longest/4
-		m.hasRivals = d.hasRivals
 	}
 	if err := m.root.Validate(object{typ: decoded}); err != nil {
 		return m.explain(f, err, decoded)

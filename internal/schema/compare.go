@@ -181,6 +181,9 @@ func widen(k kinds) kinds {
 // part compares two subschemas. Its result depends on what applies around them.
 func (c *comparison) part(p pair, at spot) {
 	p.old, p.next = p.old.resolved(), p.next.resolved()
+	if !p.exact && at.depth > 0 {
+		p.old = c.withPartsOf(withNullApart(p.old, p.next), p.next)
+	}
 	p.old, p.next = c.asAlternative(p.old, p.next), c.asAlternative(p.next, p.old)
 	old, next := p.old, p.next
 	c.meter.charge(2*workPerNumber + workPerValue*(len(old.edges)+len(next.edges)+len(old.Required)+len(next.Required)))

@@ -29,6 +29,25 @@ func (c *comparison) asAlternative(s, other *subschema) *subschema {
 	}
 }
 
+// withNullApart turns a list of types with null into a union, if the other subschema is one.
+func withNullApart(s, other *subschema) *subschema {
+	keyword := unionKeyword(other)
+	if keyword == "" || s.Types == nil || s.kinds&kindNull == 0 || s.kinds == kindNull || s.values != nil ||
+		slices.ContainsFunc(s.edges, edge.inPlace) {
+		return s
+	}
+	rest, null := new(*s), only(kindNull)
+	rest.kinds, rest.declared = s.kinds&^kindNull, s.declared&^kindNull
+	union := only(anyKind)
+	union.asserts, union.edges = other.asserts, []edge{{keyword: keyword, to: rest}, {keyword: keyword, to: null}}
+	return union
+}
+
+// only returns a subschema that admits all values of the JSON types.
+func only(k kinds) *subschema {
+	return &subschema{Schema: &jsonschema.Schema{}, asserts: []string{"type"}, kinds: k, declared: k}
+}
+
 // alternatives finds a successor for each old alternative, in any order. A new one is allowed if readers can tell it
 // from the others, like a new value of an enum.
 func (c *comparison) alternatives(p pair, at spot, keyword string) {
@@ -74,11 +93,14 @@ func (c *comparison) alternatives(p pair, at spot, keyword string) {
 		}
 	}
 	isEnum := func(e edge) bool { return e.to.resolved().values != nil }
+	areBlurred := func(a, b edge) bool { return !(isEnum(a) && isEnum(b)) && !c.differ(a.to, b.to, kinds, everyTag) }
 	for i, j := range successors { // one that overlaps another must not grow, or it would admit what that refuses
-		if j >= 0 && slices.ContainsFunc(successors, func(other int) bool {
-			return other >= 0 && other != j && !(isEnum(is[other]) && isEnum(is[j])) &&
-				!c.differ(is[other].to, is[j].to, kinds, everyTag)
-		}) && !c.try(c.part, pair{was[i].to, is[j].to, true}, at) {
+		overlaps := false
+		for other, k := range successors {
+			overlaps = overlaps || j >= 0 && k >= 0 && other != i && (k != j && areBlurred(is[k], is[j]) ||
+				k == j && areBlurred(was[other], was[i]))
+		}
+		if overlaps && !c.try(c.part, pair{was[i].to, is[j].to, true}, at) {
 			c.add(at, "has alternatives of %s that readers cannot tell apart, and one of them changes", keyword)
 			return
 		}

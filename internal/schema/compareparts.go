@@ -16,11 +16,35 @@ func propertiesOf(s *subschema) map[string]*subschema {
 	return all
 }
 
+// withPartsOf returns old with as many parts under $ref and allOf as next, where the added ones have no rules. So a new
+// part may bring optional fields. If next has old's place in the file among its parts, old becomes that part.
+func (c *comparison) withPartsOf(old, next *subschema) *subschema {
+	parts, k := next.under("$ref", "allOf"), c.kinds.of(old)
+	at := slices.IndexFunc(parts, func(e edge) bool { return e.to.resolved().Location == old.Location })
+	has := len(old.under("$ref", "allOf"))
+	if k != kindObject || at < 0 && has >= len(parts) {
+		return old
+	}
+	whole := new(*old)
+	if whole.edges = slices.Clone(old.edges); at >= 0 {
+		whole, has = only(k), 0
+	}
+	for i, e := range parts[has:] {
+		if e.to = only(k); i == at {
+			e.to = old
+		}
+		whole.edges = append(whole.edges, e)
+	}
+	return whole
+}
+
 func (c *comparison) fields(p pair, at spot) {
 	was, is := propertiesOf(p.old), propertiesOf(p.next)
 	wasRequired, isRequired := setOf(p.old.Required), setOf(p.next.Required)
 	for _, name := range p.next.Required {
-		if !wasRequired[name] {
+		if !wasRequired[name] && is[name] != nil && is[name].assumed != nil {
+			c.add(at.within(name), "becomes required, although it has a default, which the store does not fill in")
+		} else if !wasRequired[name] {
 			c.add(at.within(name), "becomes required")
 		}
 	}
@@ -47,6 +71,8 @@ func (c *comparison) fields(p pair, at spot) {
 		switch earlier := around.ofField(name); {
 		case p.exact:
 			c.add(at.within(name), "is new")
+		case at.depth == 0 && len(earlier) == 1 && slices.Equal(earlier[0].asserts, []string{"type"}) &&
+			earlier[0] == p.old.child("additionalProperties"): // it was as good as unchecked
 		case len(earlier) == 1 && earlier[0] == p.old.child("additionalProperties"): // it was an entry of a map
 			c.value(pair{old: earlier[0], next: is[name]}, at.within(name))
 		case len(earlier) > 0 || !is[name].isAnything() && around.needs(name):

@@ -24,9 +24,9 @@ type File struct {
 
 	root            *subschema
 	types           map[string][]*subschema // what the file says of each event type that it names
-	names           spellings
-	describesOthers bool      // it has a schema for types that it does not name
-	copies          sync.Pool // of *metered
+	fields          map[string]bool         // the names of all properties, folded; any other name in an event may be data
+	describesOthers bool                    // it has a schema for types that it does not name
+	copies          sync.Pool               // of *metered
 }
 
 // Compile compiles a file of JSON. It loads nothing, and its time and memory are bounded.

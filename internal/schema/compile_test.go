@@ -90,7 +90,7 @@ func TestWarnings(t *testing.T) {
 	}
 }
 
-func TestWarningsOfPartsThatDoNotMeet(t *testing.T) {
+func TestWarningsOfRulesThatValuesAvoid(t *testing.T) {
 	const closed, more = `{"properties":{"a":{}},"additionalProperties":false}`, `{"properties":{"b":{}}}`
 	pasted := func(own string) string {
 		return `{"$defs":{"a":{"type":"string"}},"properties":{"E":{"type":"object","$defs":{"a":` + own +
@@ -102,14 +102,34 @@ func TestWarningsOfPartsThatDoNotMeet(t *testing.T) {
 		{field(`{"anyOf":[{"type":"string"},{"type":"null"}],"minLength":1}`), ""},
 		{field(`{"allOf":[{"type":"integer"},{"maxLength":1}]}`), "allOf/1 has maxLength, which is ignored"},
 		{field(`{"pattern":"^[^\\uD800-\\uDFFF]*$"}`), "half of a surrogate pair"},
-		{field(`{"pattern":"^[\\uD800\\uDC00-\\uDBFF\\uDFFF]$"}`), ""},
+		{field(`{"type":"string","pattern":"^[\\uD800\\uDC00-\\uDBFF\\uDFFF]$"}`), ""},
 		{field(`{"patternProperties":{"/^a/":false}}`), "a pattern that nothing matches"},
 		{field(`{"allOf":[` + closed + `,` + more + `]}`), `a/allOf/0 refuses "b" of #/properties/E/properties/a/allOf/1`},
 		{field(`{"additionalProperties":false,"oneOf":[` + more + `]}`), `properties/a refuses "b"`},
-		{field(`{"oneOf":[` + closed + `,` + more + `]}`), ""},
+		{field(`{"type":"object","oneOf":[` + closed + `,` + more + `]}`), ""},
 		{pasted(`{"type":"integer"}`), "refers to #/$defs/a, and not to the different #/properties/E/$defs/a"},
 		{pasted(`{"type":"string"}`), ""},
 		{`{"required":["E","F"],"properties":{"E":{}}}`, `requires "F", which is not among the event types`},
+		{field(more), `a has no "type": "object", so any value of another type fits`},
+		{fileOf(`{"allOf":[` + more + `]}`), "and so does an event without data"},
+		{fileOf(`{"allOf":[{"type":"object","properties":{"b":{"type":"string"}}},{"properties":{"b":{"minLength":1}}}]}`), ""},
+		{field(`{"type":"object","anyOf":[{"required":["a"]},{"required":["b"]}]}`), ""},
+		{field(`{"type":"object","patternProperties":{"^[A-Z]+$":{}}}`), "does not check a key"},
+		{field(`{"type":"object","patternProperties":{"^(.*)$":{}}}`), ""},
+		{field(`{"anyOf":[{"type":"number","minimum":0},{"type":"string"}]}`), "also allows any number as text"},
+		{field(`{"type":"string","pattern":"^EUR|USD$"}`), "hold for one alternative only"},
+		{field(`{"type":"string","pattern":"^$|^(?:EUR|USD)$"}`), ""},
+		{field(`{"type":"string","contentEncoding":"base64"}`), "has contentEncoding, which is not checked"},
+		{field(`{"type":"string","format":"uri","pattern":"^https:.*"}`), "formats are not checked: uri"},
+		{field(`{"type":"string","format":"starts_with","pattern":"^https:.*"}`), ""},
+		{field(`{"type":"integer","format":"int32"}`), "int32; add minimum and maximum"},
+		{field(`{"type":"number","format":"double"}`), ""},
+		{field(`{"type":"array","minContains":1}`), "ignored without contains"},
+		{field(`{"type":"object","if":` + more + `}`), "has if, which is ignored without then"},
+		{field(`{"type":"string","if":` + more + `,"then":{"required":["c"]}}`), "a/if has properties, which is ignored"},
+		{field(`{"type":"object","properties":{"if":` + more + `}}`), "has if among its properties"},
+		{field(`{"type":"object","properties":{"if":{"type":"string"},"not":{"type":"boolean"}}}`), ""},
+		{`{"properties":{"data":{"type":"object"},"user":{"type":"object"}}}`, "has data among its event types"},
 		{`{"required":["E"],"allOf":[{"properties":{"E":{}}}]}`, ""},
 	} {
 		got := strings.Join(mustCompile(t, c[0]).Warnings, "; ")
@@ -130,7 +150,7 @@ func TestFilesOfTools(t *testing.T) {
 	for _, path := range paths {
 		text, err := os.ReadFile(path)
 		if err == nil {
-			text, err = FromText(text, false)
+			text, _, err = FromText(text, false)
 		}
 		if err != nil {
 			t.Fatal(path, err)
@@ -146,6 +166,7 @@ func TestFilesOfTools(t *testing.T) {
 			{`null`, `7`, "type: /note must be a string or null"},
 			{`,2]`, `,"2"]`, "type: /point/1 must be a number"},
 			{`"19.99"`, `"19.999"`, "pattern: /lines/0/price must match"},
+			{`"19.99"`, `"free"`, "pattern: /lines/0/price must match"},
 			{`"sku":"a",`, ``, "required: /lines/0/sku is required"},
 		} {
 			if got := verdict(f, "OrderPlaced", strings.Replace(placed, c[0], c[1], 1)); !strings.HasPrefix(got, c[2]) {
@@ -192,9 +213,21 @@ func TestFromText(t *testing.T) {
 			return bomb
 		}(): "it has more than",
 	} {
-		raw, err := FromText([]byte(text), false)
+		raw, _, err := FromText([]byte(text), false)
 		if err == nil && string(raw) != want || err != nil && !strings.HasPrefix(err.Error(), want) {
 			t.Errorf("%.100q: %.200s, %v; want %s", text, raw, err, want)
+		}
+	}
+}
+
+func TestAMergeThatLosesFieldsWarns(t *testing.T) {
+	const base = "base: &base\n  properties: &fields {id: {}}\nE:\n  <<: *base\n  properties: "
+	for own, want := range map[string]string{
+		"{total: {}}":              `line 5: properties replaces what << brings, so "id" is lost; combine schemas with allOf`,
+		"{<<: *fields, total: {}}": "",
+	} {
+		if _, got, err := FromText([]byte(base+own), true); err != nil || strings.Join(got, "") != want {
+			t.Errorf("%s: %q, %v", own, got, err)
 		}
 	}
 }
@@ -205,6 +238,7 @@ func TestDescribe(t *testing.T) {
 			"at":{"anyOf":[{"type":"string","format":"date"},{"type":"null"}],"description":"The day."},
 			"parts":{"type":"array","items":{"$ref":"#/$defs/placed"}},
 			"point":{"type":"array","prefixItems":[{"type":"number"}]},
+			"shape":{"type":"object","oneOf":[{"required":["k","r"],"properties":{"k":{},"r":{}}},{"required":["k"]}]},
 			"size":{"anyOf":[{"const":"small"},{"type":"string"}]},
 			"span":{"anyOf":[{"const":0},{"type":"string","format":"date"}]},
 			"state":{"enum":["open","paid"]},
@@ -221,7 +255,8 @@ func TestDescribe(t *testing.T) {
 		"Blob: anything Deprecated.", "Placed: object An order.", "at: string (date) or null true The day.",
 		"parts: array false",
 		"parts[]: object false", "point: array false", "point[0]: number false",
-		"prices: object false", "prices.*: number false", "size: string false",
+		"prices: object false", "prices.*: number false",
+		"shape: object false", "shape.k: anything true", "shape.r: anything false", "size: string false",
 		"span: string or integer (date, 0) false", `state: string ("open", "paid") false`,
 	}; !slices.Equal(got, want) {
 		t.Errorf("%q, want %q", got, want)

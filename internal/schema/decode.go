@@ -27,12 +27,9 @@ type decoder struct {
 	text    string
 	at      int
 	meter   *meter
-	file    *File // whose data the text is; may be nil
-	limit   int   // levels of objects and arrays
+	limit   int // levels of objects and arrays
 	deepest int
 	longest int // of the names of fields
-
-	hasRivals bool // a field is a property in another case
 }
 
 // flaw is why a decoder has refused the text.
@@ -99,26 +96,16 @@ func (d *decoder) object(depth int) (value, *flaw) {
 	if d.peek() != '}' {
 		d.meter.charge(workPerObject)
 	}
-	var rivals []string // properties of which the object has another spelling
 	for n := 1; d.peek() != '}'; n++ {
 		d.meter.charge(2 * workPerField)
 		name := d.string()
 		d.longest = max(d.longest, len(name))
-		if d.file != nil {
-			rivals = append(rivals, d.file.names.rivalsOf(name, d.meter)...)
-		}
 		v, f := d.value(depth)
 		if fields[name] = v; f == nil && len(fields) < n {
 			f = &flaw{message: "is given twice, and readers disagree on which one counts"}
 		}
 		if f != nil {
 			return nil, f.within(step{token: name})
-		}
-	}
-	d.hasRivals = d.hasRivals || len(rivals) > 0
-	for _, name := range rivals {
-		if _, has := fields[name]; has {
-			return nil, &flaw{[]step{{token: name}}, "is given again in another case, which some readers take instead"}
 		}
 	}
 	d.at++

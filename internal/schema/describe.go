@@ -134,6 +134,14 @@ func (d *describer) fields(path string, parts []part, above []*subschema) {
 		for _, name := range p.Required {
 			required["."+name] = required["."+name] || !p.optional
 		}
+		if choices := p.under("anyOf", "oneOf"); len(choices) > 1 && !p.optional {
+			for _, name := range choices[0].to.resolved().Required {
+				required["."+name] = required["."+name] || !slices.ContainsFunc(choices, func(e edge) bool {
+					d.left -= len(e.to.resolved().Required) / 16
+					return d.left < 0 || !slices.Contains(e.to.resolved().Required, name)
+				})
+			}
+		}
 		d.left -= len(p.Required) / 4
 		index := 0
 		for _, e := range p.edges {

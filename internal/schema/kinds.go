@@ -116,3 +116,37 @@ func isUUID(s string) bool {
 	}
 	return true
 }
+
+// kindsCache has the JSON types that subschemas may admit, with all that applies to the same value.
+type kindsCache map[*subschema]kinds
+
+func (c kindsCache) of(s *subschema) kinds {
+	k, known := c[s]
+	if known {
+		return k
+	}
+	k = s.kinds
+	for _, e := range s.under("$ref", "allOf") {
+		k &= c.of(e.to)
+	}
+	for _, keyword := range []string{"anyOf", "oneOf"} {
+		var either kinds
+		choices := s.under(keyword)
+		for _, e := range choices {
+			either |= c.of(e.to)
+		}
+		if choices != nil {
+			k &= either
+		}
+	}
+	c[s] = k
+	return k
+}
+
+func (c kindsCache) ofAll(all []*subschema) kinds {
+	k := anyKind
+	for _, s := range all {
+		k &= c.of(s)
+	}
+	return k
+}

@@ -19,21 +19,18 @@ type metered struct {
 	visit int    // the work for one visit in the present event
 	key   []byte // see appendKey
 
-	names     spellings
-	hasRivals bool // of the present event; see decoder
-
 	copies   map[*subschema]*jsonschema.Schema
 	sources  map[string]*subschema // by the Location of a copy
 	matchers map[*pattern]*matcher
-	tracks   bool // the library copies a value's names for each subschema, to know which are unevaluated
+	tracks   bool // a subschema isTracked
 }
 
-func newMetered(f *File) *metered {
+func newMetered(root *subschema) *metered {
 	m := &metered{
 		copies: map[*subschema]*jsonschema.Schema{}, sources: map[string]*subschema{},
-		matchers: map[*pattern]*matcher{}, names: f.names,
+		matchers: map[*pattern]*matcher{},
 	}
-	m.root = m.copyOf(f.root)
+	m.root = m.copyOf(root)
 	return m
 }
 
@@ -76,8 +73,8 @@ func (m *metered) copyOf(s *subschema) *jsonschema.Schema {
 		g.count(e)
 		m.attach(c, e, m.copyOf(e.to))
 	}
-	if c.Properties != nil && !s.isTop {
-		c.Extensions = append(c.Extensions, respelt{m, c.Properties})
+	if c.Properties != nil && !s.isTop && !s.isClosed() {
+		c.Extensions = append(c.Extensions, m.spellingsOf(c.Properties))
 	}
 	return c
 }
@@ -230,7 +227,7 @@ func (g *guard) check(v value) error {
 		work = g.workOfBounds(v)
 		g.setBounds(v)
 	}
-	if g.tracks {
+	if g.isTracked {
 		g.meter.charge(2 * workPerField * size * (1 + g.inPlace))
 	}
 	if g.kinds&kindOf(v) == 0 && g.values == nil {

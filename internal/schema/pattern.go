@@ -27,6 +27,7 @@ type pattern struct {
 	looks           []*pattern // by the number of their group, from 1
 	behind, negated bool       // set for a lookaround
 	hasSurrogate    bool       // it names half of a pair of UTF-16, which no character is
+	hasOpenBranch   bool       // it has a | outside any group that is not between $ and ^
 }
 
 func (p *pattern) String() string { return p.source }
@@ -43,17 +44,23 @@ type patterns struct {
 var errPatternsTooLarge = errors.New("the patterns of the file are too large together; " +
 	"replace long repetitions such as {1,1000} with maxLength")
 
+// decimalStart begins Pydantic's patterns for a Decimal. Some lack a $ on one branch, and would match any text.
+const decimalStart = `^(?!^[-+.]*$)[+-]?0*`
+
 // compile implements jsonschema.RegexpEngine. It leaves errors to the caller, who knows whether a format can stand in.
 func (ps *patterns) compile(source string) (jsonschema.Regexp, error) {
 	p := ps.known[source]
 	if p == nil {
 		p = &pattern{source: source}
+		if strings.HasPrefix(source, decimalStart) {
+			source += "$"
+		}
 		if ps.size += 2 * len(source); ps.size > maxPatternSize {
 			p.err = errPatternsTooLarge
 		} else if t := (translator{rest: source, all: ps, whole: p}); t.body(p, 0) && t.rest != "" {
 			p.err = errors.New("it has a ) without a (")
 		}
-		ps.known[source] = p
+		ps.known[p.source] = p
 	}
 	return p, nil
 }
@@ -114,6 +121,9 @@ func (t *translator) body(p *pattern, depth int) bool {
 		case t.skip(")"):
 			open--
 			out.WriteByte(')')
+		case c == '|' && open == 0 && depth == 0:
+			p.hasOpenBranch = p.hasOpenBranch || !strings.HasSuffix(out.String(), "$") || !strings.HasPrefix(t.rest, "|^")
+			out.WriteString(t.take(1))
 		case c != '(':
 			out.WriteString(t.take(1))
 		case lookaround.MatchString(t.rest):

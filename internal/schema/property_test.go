@@ -168,6 +168,8 @@ func (d dice) change(file object) {
 	}
 	if s := pick(d, all...); d.IntN(2) == 0 && len(s) > 0 {
 		delete(s, pick(d, sortedKeys(s)...))
+	} else if parts, _ := s["allOf"].([]value); d.IntN(4) == 0 {
+		s["allOf"] = append(parts, pick[value](d, d.schema(1), object{"properties": object{d.name(): d.schema(1)}}))
 	} else {
 		d.addKeyword(s, 1)
 	}
@@ -177,7 +179,7 @@ func (d dice) change(file object) {
 func hasOnlyDeclared(v value, all []*subschema) bool {
 	for i := 0; i < len(all); i++ {
 		for _, e := range all[i].under("$ref", "allOf", "anyOf", "oneOf") {
-			m := newMetered(&File{root: e.to})
+			m := newMetered(e.to)
 			if m.meter.start(nil); m.root.Validate(v) == nil {
 				all = append(all, e.to)
 			}
@@ -247,7 +249,7 @@ func FuzzFilesAndEvents(f *testing.F) {
 		if want, _ := jsonschema.UnmarshalJSON(strings.NewReader(data)); flaw == nil && !reflect.DeepEqual(got, want) {
 			t.Fatalf("%s is decoded as %v, want %v", data, got, want)
 		}
-		raw, err := FromText([]byte(text), false)
+		raw, _, err := FromText([]byte(text), false)
 		if err != nil {
 			return
 		} else if !api.ValidJSON(raw) {

@@ -17,15 +17,15 @@ import (
 
 // FromText returns the JSON of a file that is written in JSON or in YAML. Fields keep their order, and numbers their
 // digits. A file that begins with a brace counts as JSON, unless isYAML is set.
-func FromText(text []byte, isYAML bool) (json.RawMessage, error) {
+func FromText(text []byte, isYAML bool) (_ json.RawMessage, warnings []string, _ error) {
 	raw, flaw := api.ReadJSON(text)
 	switch start := bytes.TrimSpace(text); {
 	case flaw == "":
-		return raw, nil
+		return raw, nil, nil
 	case len(start) == 0:
-		return nil, errors.New("it is empty")
+		return nil, nil, errors.New("it is empty")
 	case !isYAML && (start[0] == '{' || start[0] == '/'):
-		return nil, errors.New("it is not JSON: " + flaw)
+		return nil, nil, errors.New("it is not JSON: " + flaw)
 	}
 	text = yamlVersion.ReplaceAll(text, nil) // the library refuses 1.2, although it reads scalars by its rules
 	var docs []*yaml.Node
@@ -34,24 +34,25 @@ func FromText(text []byte, isYAML bool) (json.RawMessage, error) {
 		if err := d.Decode(doc); err == io.EOF {
 			break
 		} else if err != nil {
-			return nil, fmt.Errorf("it is neither JSON nor YAML: %w", err)
+			return nil, nil, fmt.Errorf("it is neither JSON nor YAML: %w", err)
 		}
 		if top := doc.Content[0]; top.ShortTag() != "!!null" {
 			docs = append(docs, top)
 		}
 	}
 	if len(docs) != 1 {
-		return nil, fmt.Errorf("it has %d YAML documents; put all event types into one", len(docs))
+		return nil, nil, fmt.Errorf("it has %d YAML documents; put all event types into one", len(docs))
 	}
 	var c converter
 	err := c.write(docs[0], 0)
-	return c.out, err
+	return c.out, c.warnings, err
 }
 
 // converter writes YAML as JSON.
 type converter struct {
-	out    []byte
-	merged int // fields that << has been asked for
+	out      []byte
+	merged   int // fields that << has been asked for
+	warnings []string
 }
 
 var errExpands = fmt.Errorf("it has more than %d KiB as JSON, or more than %d levels",
@@ -102,7 +103,7 @@ func (c *converter) fieldsOf(n *yaml.Node, depth int) (fields []*yaml.Node, _ er
 		return nil, fmt.Errorf("line %d: << needs a mapping", n.Line)
 	}
 	var sources []*yaml.Node
-	has := map[string]bool{}
+	has := map[string]*yaml.Node{}
 	for pair := range slices.Chunk(n.Content, 2) {
 		name, v := pair[0], pair[1]
 		if name.Kind == yaml.AliasNode {
@@ -111,10 +112,10 @@ func (c *converter) fieldsOf(n *yaml.Node, depth int) (fields []*yaml.Node, _ er
 		switch {
 		case name.Kind != yaml.ScalarNode:
 			return nil, fmt.Errorf("line %d: the name of a field must be text", name.Line)
-		case has[name.Value]:
+		case has[name.Value] != nil:
 			return nil, fmt.Errorf("line %d: %.40q is given twice", name.Line, name.Value)
 		case name.ShortTag() != "!!merge":
-			has[name.Value], fields = true, append(fields, name, v)
+			has[name.Value], fields = v, append(fields, name, v)
 		case v.Kind == yaml.SequenceNode:
 			sources = append(sources, v.Content...)
 		default:
@@ -127,12 +128,46 @@ func (c *converter) fieldsOf(n *yaml.Node, depth int) (fields []*yaml.Node, _ er
 			return nil, err
 		}
 		for pair := range slices.Chunk(more, 2) {
-			if c.merged++; !has[pair[0].Value] {
-				has[pair[0].Value], fields = true, append(fields, pair...)
+			name := pair[0].Value
+			if c.merged++; has[name] == nil {
+				has[name], fields = pair[1], append(fields, pair...)
+			} else if name == "properties" || name == "required" {
+				c.noteReplaced(name, has[name], pair[1], depth+1)
 			}
 		}
 	}
 	return fields, nil
+}
+
+// noteReplaced warns if a keyword's value lacks a name of the merged one, which it replaces.
+func (c *converter) noteReplaced(keyword string, own, merged *yaml.Node, depth int) {
+	kept := setOf(c.namesIn(own, depth))
+	for _, name := range c.namesIn(merged, depth) {
+		if !kept[name] {
+			warning := fmt.Sprintf("line %d: %s replaces what << brings, so %.40q is lost; combine schemas with allOf",
+				own.Line, keyword, name)
+			if len(c.warnings) < maxWarnings && !slices.Contains(c.warnings, warning) {
+				c.warnings = append(c.warnings, warning)
+			}
+			return
+		}
+	}
+}
+
+// namesIn returns the items of a list, or the names in a mapping.
+func (c *converter) namesIn(n *yaml.Node, depth int) (names []string) {
+	if n.Kind == yaml.AliasNode {
+		n = n.Alias
+	}
+	items, step := n.Content, 1
+	if c.merged += len(items); n.Kind == yaml.MappingNode {
+		items, _ = c.fieldsOf(n, depth) // writing it gives the error
+		step = 2
+	}
+	for item := range slices.Chunk(items, step) {
+		names = append(names, item[0].Value)
+	}
+	return names
 }
 
 var yamlVersion = regexp.MustCompile(`(?m)^%YAML 1\.2`)

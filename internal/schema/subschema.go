@@ -22,9 +22,12 @@ type subschema struct {
 	assumed  *member // its default
 	format   string  // only formatNamed knows whether it is checked
 	pattern  *pattern
-	height   int  // of the subschemas that apply to the same value; negative while they are walked
-	isTop    bool // its properties are event types
-	isChoice bool // it is an alternative of anyOf or oneOf
+	height   int // of the subschemas that apply to the same value; negative while they are walked
+	// The library copies a value's names for it, since it or a subschema around it asks which are unevaluated.
+	isTracked bool
+	endsMap   bool // it applies to the keys that patternProperties leaves
+	isTop     bool // its properties are event types
+	isChoice  bool // it is an alternative of anyOf or oneOf
 }
 
 // edge leads to a subschema.
@@ -78,6 +81,24 @@ func (s *subschema) resolved() *subschema {
 func (s *subschema) isAnything() bool { return len(s.resolved().asserts) == 0 }
 
 func (s *subschema) isNothing() bool { return s.resolved().kinds == 0 }
+
+// isClosed reports whether s admits no fields but its own properties.
+func (s *subschema) isClosed() bool {
+	return s.AdditionalProperties == false && s.PatternProperties == nil
+}
+
+// track sets isTracked in all that applies to the same value.
+func (s *subschema) track() {
+	if s.isTracked {
+		return
+	}
+	s.isTracked = true
+	for _, e := range s.edges {
+		if e.inPlace() {
+			e.to.track()
+		}
+	}
+}
 
 // isVoid reports whether s admits nothing, and describes nothing. One that is retired still describes stored events.
 func (s *subschema) isVoid() bool { return s.isNothing() && len(s.resolved().asserts) <= 1 }

@@ -1,6 +1,9 @@
 package schema
 
-import "slices"
+import (
+	"slices"
+	"strings"
+)
 
 // surroundings are the old subschemas that apply to one value. A field that is new in one of them is no new field if
 // another has it.
@@ -72,7 +75,7 @@ func (x surroundings) ofField(name string) []*subschema {
 	return x.collect(func(s *subschema, e edge) bool {
 		switch e.keyword {
 		case "properties":
-			return e.name == name
+			return strings.EqualFold(e.name, name) // see spellings
 		case "patternProperties":
 			return x.matches(e.pattern, name)
 		case "additionalProperties", "unevaluatedProperties":

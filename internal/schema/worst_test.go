@@ -59,6 +59,8 @@ func worstCases() []worstCase {
 	text, fields := `"`+strings.Repeat("a", 1_000_000)+`"`, "{"+numbered(`"%x":1`, 100_000)+"}"
 	return []worstCase{
 		{"an order of 1 MB", fileOf(order), orderOf(13_500), ""},
+		{"that order beside another type", `{"properties":{"F":{"unevaluatedProperties":false},"E":` + order + `}}`,
+			orderOf(13_500), ""},
 		{"base64 of 1 MB", fileOf(`{"pattern":"^$|^(?:[0-9a-zA-Z+/]{4})*(?:[0-9a-zA-Z+/]{2}==|[0-9a-zA-Z+/]{3}=)?$"}`), text, ""},
 		{"a lookbehind", fileOf(`{"pattern":"^[a-z ]+(?<!\\s)$"}`), text[:400_000] + `"`, ""},
 		{"a large tag", withDefs(`"a":{"oneOf":[` + repeated(`{"properties":{"k":{"$ref":"#/$defs/b"}}}`, 1400) +
@@ -146,6 +148,13 @@ func worstFiles() map[string]func(n int) string {
 		},
 		"enum": func(n int) string {
 			return `{"$schema":"http://json-schema.org/draft-04/schema#","properties":{"E":{"enum":[` + numbered("%de-390", n) + `]}}}`
+		},
+		"shared parts": func(n int) string {
+			defs := `"0":{"properties":{"a":{"$ref":"#/$defs/9"}}}`
+			for i := range 9 {
+				defs += fmt.Sprintf(`,"%d":{"anyOf":[%s]}`, i+1, repeated(fmt.Sprintf(`{"$ref":"#/$defs/%d"}`, i), n))
+			}
+			return `{"properties":{"E":{"$ref":"#/$defs/9"}},"$defs":{` + defs + `}}`
 		},
 		"repetitions": func(n int) string { return fileOf(`{"anyOf":[` + numbered(`{"pattern":"%d.{1,1000}"}`, n) + `]}`) },
 		"letters":     func(n int) string { return fileOf(`{"pattern":"(?i)` + strings.Repeat(`[\\pL\\pN]`, n) + `"}`) },

@@ -18,6 +18,7 @@ definitions:
           lines: {type: array, items: {$ref: '#/$defs/Line'}}
 $defs:
   Line:
+    type: object
     required: [sku]
     properties:
-      price: {pattern: '(?<=\.\d\d)$'}
+      price: {type: string, pattern: '(?<=\.\d\d)$'}
