@@ -261,10 +261,18 @@ func (r *Route) onRelieve(ctx context.Context, q question) error {
 		defer r.mu.Unlock()
 		return r.gate.outdates(q.Term) || r.leadership.Role != raftnode.Follower && r.leadership.Term >= q.Term
 	}
-	if q.Leader == r.router.cfg.Self || outdated() {
+	if q.Leader == r.router.cfg.Self {
 		return nil
 	}
-	r.turn.Lock() // wait for an unfinished hand-over to this node
+	// Wait for an unfinished hand-over to this node, but not for one of a later term: that one waits for the asker's.
+	hasTurn := false
+	err := watch.Poll(r.router.ctx, time.Millisecond, func() bool {
+		hasTurn = r.turn.TryLock()
+		return hasTurn || outdated()
+	})
+	if !hasTurn {
+		return err
+	}
 	defer r.turn.Unlock()
 	if !r.sub.exists() || outdated() {
 		return nil
@@ -273,7 +281,7 @@ func (r *Route) onRelieve(ctx context.Context, q question) error {
 	r.router.catchUp(ctx, q) // receive the writes that other nodes sent here before they began to hold theirs
 	r.sub.withdraw()
 	r.unmarkAfterMissed(q)
-	err := r.drain(ctx, &r.direct)
+	err = r.drain(ctx, &r.direct)
 	if replica := r.Replica(); replica != nil {
 		replica.AwaitPublished(ctx)
 	}

@@ -1,9 +1,12 @@
 package route
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
+	"runtime"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -68,6 +71,25 @@ func TestARelievedLeaderDoesNotSubscribeAgain(t *testing.T) {
 	client := c.connect()
 	client.send()
 	client.check()
+}
+
+// A node that is asked to unsubscribe may become the next leader. Its own hand-over then waits for the asker's, so it
+// must answer without waiting for its own.
+func TestTwoHandOversDoNotWaitForEachOther(t *testing.T) {
+	w := newWorld(t)
+	r := w.all[1].Get(orders.Name)
+	r.turn.Lock() // as its hand-over does
+	defer r.turn.Unlock()
+	var answered atomic.Bool
+	go func() {
+		answered.Store(r.onRelieve(t.Context(), question{Store: orders, Term: 1, Leader: "a"}) == nil)
+	}()
+	w.await("the question waits", func() bool {
+		stacks := make([]byte, 4<<20)
+		return bytes.Contains(stacks[:runtime.Stack(stacks, true)], []byte("onRelieve"))
+	})
+	w.elect("b")
+	w.await("the question is answered", answered.Load)
 }
 
 // No node subscribes in a dead leader's place. Writes wait at their clients' nodes.
