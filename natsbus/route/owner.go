@@ -58,10 +58,10 @@ func (rr *Router) whoConfirms(ctx context.Context, q question) string {
 	}
 	if r := rr.Get(q.Name); r != nil && r.store == q.Store {
 		r.mu.Lock()
-		named := r.leadership.Leader
+		known := r.leadership
 		r.mu.Unlock()
-		if named != "" {
-			return rr.firstToConfirm(ctx, []string{named}, q)
+		if known.Leader != "" {
+			return rr.firstToConfirm(ctx, []string{r.latest(known).Leader}, q)
 		}
 	}
 	return rr.firstToConfirm(ctx, rr.memberIDs(), q)

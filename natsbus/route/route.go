@@ -141,7 +141,7 @@ func (r *Route) setReportedLeaderLocked(leader string) {
 func (r *Route) leader() (raftnode.Leadership, Replica) {
 	replica := r.Replica()
 	if replica != nil && !replica.CutOff() {
-		if leadership := replica.Leadership(); leadership.Leader != "" {
+		if leadership := r.latest(replica.Leadership()); leadership.Leader != "" {
 			return leadership, replica
 		}
 	}
@@ -151,6 +151,20 @@ func (r *Route) leader() (raftnode.Leadership, Replica) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.reported, replica
+}
+
+// latest returns what the replica knows, unless a leader of a later term has closed the gate. A replica that was
+// removed from its group never hears of that term.
+func (r *Route) latest(known raftnode.Leadership) raftnode.Leadership {
+	if known.Role != raftnode.Follower {
+		return known
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if g := &r.gate; g.outdates(known.Term) && g.closer != r.router.cfg.Self {
+		return raftnode.Leadership{Role: raftnode.Follower, Leader: g.closer, Term: g.term}
+	}
+	return known
 }
 
 // leaderless returns for how long no leader has been known.

@@ -73,6 +73,19 @@ func TestARelievedLeaderDoesNotSubscribeAgain(t *testing.T) {
 	client.check()
 }
 
+// A replica that was removed from its group hears of no later leader, and stays open until its node learns of the move.
+func TestARemovedReplicaDoesNotMisleadWrites(t *testing.T) {
+	w := newWorld(t)
+	c := w.all[2]
+	removed := &lagging{c, c.Leadership()}
+	c.Lead(orders, removed, removed.Leadership)
+	c.gates.divertAll(becauseStopping) // so that its writes take the queue, as held ones do
+	client := c.connect()
+	w.elect("b")
+	client.send()
+	client.check()
+}
+
 // A node that is asked to unsubscribe may become the next leader. Its own hand-over then waits for the asker's, so it
 // must answer without waiting for its own.
 func TestTwoHandOversDoNotWaitForEachOther(t *testing.T) {
