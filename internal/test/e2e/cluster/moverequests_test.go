@@ -13,9 +13,9 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestReadsWhileTheLeaderMoves: the replica of a store's leader moves to another node, and readers at every
-// node notice nothing.
-func TestReadsWhileTheLeaderMoves(t *testing.T) {
+// TestRequestsWhileTheLeaderMoves: the replica of a store's leader moves to another node, and clients that do not
+// retry notice nothing at any node.
+func TestRequestsWhileTheLeaderMoves(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 4)
 		cl := c.Client()
@@ -32,19 +32,22 @@ func TestReadsWhileTheLeaderMoves(t *testing.T) {
 		place(all[:3])
 		e2e.AppendAs(t, cl, "orders", "a")
 		var over atomic.Bool
-		var readers sync.WaitGroup
+		var clients sync.WaitGroup
 		var answered atomic.Int64
 		for _, n := range c.Nodes {
-			for _, ask := range []string{`{}`, `{"from":0,"wait_ms":50}`} {
+			for _, ask := range [][2]string{
+				{"read.stream.a", `{}`}, {"read.stream.a", `{"from":0,"wait_ms":50}`},
+				{"write.append.b", `{"events":[{"type":"T"}]}`},
+			} {
 				nc := n.Connect()
-				readers.Go(func() { // exits when over is done
+				clients.Go(func() { // exits when over is done
 					for !over.Load() {
-						m, err := nc.Request("es.orders.read.stream.a", []byte(ask), e2e.RequestTimeout)
+						m, err := nc.Request("es.orders."+ask[0], []byte(ask[1]), e2e.RequestTimeout)
 						if err == nil && m.Header.Get(api.HeaderError) != "" {
 							err = fmt.Errorf("%s", m.Data)
 						}
 						if err != nil {
-							t.Errorf("a read at %s: %v", n.Name, err)
+							t.Errorf("%s at %s: %v", ask[0], n.Name, err)
 						}
 						answered.Add(1)
 					}
@@ -57,7 +60,7 @@ func TestReadsWhileTheLeaderMoves(t *testing.T) {
 			e2e.AppendAs(t, cl, "orders", "a")
 		}
 		over.Store(true)
-		readers.Wait()
-		t.Logf("%d reads", answered.Load())
+		clients.Wait()
+		t.Logf("%d requests", answered.Load())
 	})
 }
