@@ -55,6 +55,7 @@ func (b *builder) file(compiled *jsonschema.Schema) (*File, error) {
 	if b.err != nil {
 		return nil, b.err
 	}
+	findFamilies(b.all)
 	f := &File{types: map[string][]*subschema{}, fields: map[string]bool{}}
 	for _, s := range b.all {
 		not := s.child("not")
@@ -64,16 +65,17 @@ func (b *builder) file(compiled *jsonschema.Schema) (*File, error) {
 		if s.declared = s.kinds; not != nil && not.isAnything() { // so tools write false, and people retire a type
 			s.kinds = 0
 		}
-		for _, e := range s.edges {
+		for i, e := range s.edges {
 			if e.keyword == "properties" {
-				f.fields[fold(e.name)] = true
+				f.fields[e.name] = true
+			} else if (e.keyword == "additionalProperties" || e.keyword == "unevaluatedProperties") &&
+				e.to.Bool != nil && !*e.to.Bool && !s.family.hasPatterns {
+				s.edges[i].to = noOtherField
 			} else if e.keyword == "anyOf" || e.keyword == "oneOf" {
 				e.to.resolved().isChoice = e.to.resolved().Bool == nil
 			}
 		}
 	}
-	b.lint.misapplied(b.all)
-	b.lint.closedParts(b.all)
 	b.lint.unions(b.unions)
 	top := envelope{builder: b, file: f, copies: map[*subschema]*subschema{}}
 	if f.root = top.copyOf(root); b.err == nil && len(f.types) == 0 && !f.describesOthers {
@@ -120,7 +122,7 @@ func (b *builder) fill(s *subschema) {
 	}
 	s.Description, _ = raw["description"].(string)
 	if v, has := raw["default"]; has {
-		s.assumed = new(memberOf(withoutNulls(v)))
+		s.assumed = new(memberOf(v))
 	}
 	if s.DraftVersion < 2019 && s.Ref != nil { // these drafts ignore its neighbours, and the library only most of them
 		*s.Schema = jsonschema.Schema{Location: s.Location, Description: s.Description, Ref: s.Ref}
@@ -134,7 +136,8 @@ func (b *builder) fill(s *subschema) {
 	b.fillEdges(s)
 	// Pydantic cannot read a value without its discriminator, although it writes one with a default as optional.
 	discriminator, _ := raw["discriminator"].(object)
-	if tag, is := discriminator["propertyName"].(string); is && s.OneOf != nil && !slices.Contains(s.Required, tag) {
+	if tag, is := discriminator["propertyName"].(string); is && len(s.OneOf)+len(s.AnyOf) > 0 &&
+		!slices.Contains(s.Required, tag) {
 		s.Required = append(s.Required, tag)
 	}
 	for _, tag := range []value{discriminator["propertyName"], raw["discriminator"]} { // AsyncAPI has only the name
@@ -148,21 +151,6 @@ func (b *builder) fill(s *subschema) {
 			b.refuse(s, "has a %s of more than 18 digits; leave it out", keyword)
 		}
 	}
-}
-
-// withoutNulls leaves out the fields that readers treat as missing.
-func withoutNulls(v value) value {
-	fields, is := v.(object)
-	if !is {
-		return v
-	}
-	rest := object{}
-	for name, field := range fields {
-		if field != nil {
-			rest[name] = withoutNulls(field)
-		}
-	}
-	return rest
 }
 
 func isCount(keyword string) bool {
@@ -207,6 +195,7 @@ func (b *builder) fillText(s *subschema, raw object) {
 	case s.pattern == nil:
 	case s.pattern.err == nil:
 		b.lint.pattern(s, s.pattern)
+		b.lint.anchors(s)
 	case s.format != "":
 		b.lint.add(s, "has a pattern that is not checked, because %v", s.pattern.err)
 		s.pattern = nil
@@ -294,14 +283,6 @@ func (b *builder) fillEdges(s *subschema) {
 		add("patternProperties", p.source, s.PatternProperties[re])
 		s.edges[len(s.edges)-1].pattern = p
 	}
-	for i, e := range s.edges {
-		if sorted != nil && (e.keyword == "additionalProperties" || e.keyword == "unevaluatedProperties") {
-			if e.to.Location == "" { // it is shared
-				s.edges[i].to = new(*e.to)
-			}
-			s.edges[i].to.endsMap = true
-		}
-	}
 }
 
 // measure refuses a subschema that applies to a value through itself, or through too many others.
@@ -333,7 +314,7 @@ func (s *subschema) mergeLiterals() {
 		return
 	}
 	for _, e := range choices {
-		if e.keyword != choices[0].keyword || e.to.values == nil ||
+		if e.keyword != choices[0].keyword || e.to.values == nil || e.to.assumed != nil ||
 			slices.ContainsFunc(e.to.asserts, func(k string) bool {
 				return k != "type" && k != "const" &&
 					k != "enum"

@@ -44,6 +44,9 @@ func (c *Checker) checkAs(f *File, typ string, data []byte, isBinary bool) (v *V
 		if cap(m.key) > 4<<10 {
 			m.key = nil
 		}
+		if len(m.misspelt) > 0 {
+			m.misspelt = map[uintptr]misspelling{}
+		}
 		f.copies.Put(m)
 		if failure := recover(); failure != nil {
 			v = &Violation{Rule: "cost", Message: "the data takes too long to check; " +
@@ -73,7 +76,12 @@ func (c *Checker) checkAs(f *File, typ string, data []byte, isBinary bool) (v *V
 		}
 		m.visit += workPerLevel*d.deepest + d.longest/4
 	}
-	if err := m.root.Validate(object{typ: decoded}); err != nil {
+	err := m.root.Validate(object{typ: decoded})
+	if len(m.misspelt) > 0 {
+		flaw := m.firstMisspelling(decoded)
+		return f.violation(flaw.steps(), ruleJSON, flaw.message)
+	}
+	if err != nil {
 		return m.explain(f, err, decoded)
 	}
 	return nil

@@ -45,6 +45,7 @@ func numbered(format string, n int) string {
 }
 
 func TestViolations(t *testing.T) {
+	const someReaders = ", and some readers take it for that field"
 	const tree = `{"$id":"Tree","properties":{"n":{"type":"integer"},"up":{"$ref":"#"}}`
 	const shapes = `{"oneOf":[{"properties":{"kind":{"const":"circle"},"r":{"type":"number"}},"required":["r"]},
 		{"properties":{"kind":{"const":"square"},"side":{"type":"number"}},"required":["side"]}]}`
@@ -91,14 +92,23 @@ func TestViolations(t *testing.T) {
 		{`{"properties":{"a":{"type":"integer"}}}`, `{"a":"x","\u0061":1}`,
 			"json: /a is given twice, and readers disagree on which one counts"},
 		{`{"properties":{"total":{"minimum":0}}}`, `{"Total":-5,"total":1}`,
-			"json: /Total is given again in another case, which some readers take instead"},
+			"json: /Total differs only in case from total" + someReaders},
 		{`{"properties":{"id":{},"ID":{},"names":{}}}`, `{"id":1,"ID":2,"names":{"Id":1,"a":1,"A":1}}`, ""},
 		{`{"properties":{"id":{},"user":{"properties":{"ID":{}}}}}`, `{"id":1,"ID":2}`,
-			"json: /ID is given again in another case, which some readers take instead"},
+			"json: /ID differs only in case from id" + someReaders},
 		{`{"properties":{"name":{},"tags":{"type":"object"}}}`, `{"tags":{"name":1,"Name":2}}`, ""},
 		{`{"patternProperties":{"^id":{}},"additionalProperties":false}`, `{"Secret":1}`, "additionalProperties: /* is not allowed"},
-		{`{"properties":{"total":{"minimum":0}}}`, `{"TOTAL":-5}`, "minimum: /TOTAL must be at least 0"},
-		{`{"properties":{"total":{"minimum":0},"by":{}}}`, `{"TOTAL":5,"by":{"Total":-5}}`, ""},
+		{`{"properties":{"total":{"minimum":0}}}`, `{"TOTAL":-5}`, "json: /TOTAL differs only in case from total" + someReaders},
+		{`{"items":{"not":{"required":["role"],"properties":{"role":{"const":"admin"}}}}}`,
+			`[{},{"Role":"admin"},{"ROLE":1}]`, "json: /1/Role differs only in case from role" + someReaders},
+		{`{"dependentRequired":{"card":["cvc"]}}`, `{"Card":1}`, "json: /Card differs only in case from card" + someReaders},
+		{`{"allOf":[{"properties":{"id":{}}},{"properties":{"ID":{}}}]}`, `{"id":1,"ID":2}`, ""},
+		{`{"properties":{"name":{}},"additionalProperties":{"type":"integer"}}`, `{"name":"","Name":2}`, ""},
+		{`{"allOf":[{"patternProperties":{"^id":{}}}],"unevaluatedProperties":false}`, `{"Secret":1}`,
+			"additionalProperties: /* is not allowed"},
+		{`{"patternProperties":{"^S":false}}`, `{"Secret":1}`, "additionalProperties: /* is not allowed"},
+		{`{"unevaluatedProperties":false}`, `{"totl":1}`, "additionalProperties: /totl is not allowed"},
+		{`{"properties":{"total":{"minimum":0},"by":{}}}`, `{"total":5,"by":{"Total":-5}}`, ""},
 		{`{"minimum":0}`, `1e9999999999`,
 			"json: the data is a number with more than 400 digits, which most readers cannot represent"},
 		{`{"items":{"type":"integer"}}`, `[1e999999]`,
@@ -147,6 +157,15 @@ func TestBoundsAreExact(t *testing.T) {
 			if got := verdict(f, "E", data); (got == "") != fits {
 				t.Errorf("%s: %q", data, got)
 			}
+		}
+	}
+}
+
+func TestPydanticsPatternForADecimalMatchesToTheEnd(t *testing.T) {
+	f := mustCompile(t, fileOf(`{"pattern":"^(?!^[-+.]*$)[+-]?0*(?:\\d{0,8}|(?=[\\d.]{1,11}0*$)\\d{0,8}\\.\\d{0,2}0*$)"}`))
+	for text, fits := range map[string]bool{"12": true, "12.50": true, "0E-8": true, "abc": false, "12,50": false} {
+		if got := verdict(f, "E", `"`+text+`"`); (got == "") != fits {
+			t.Errorf("%s: %q", text, got)
 		}
 	}
 }

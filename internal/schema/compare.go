@@ -182,7 +182,7 @@ func widen(k kinds) kinds {
 func (c *comparison) part(p pair, at spot) {
 	p.old, p.next = p.old.resolved(), p.next.resolved()
 	if !p.exact && at.depth > 0 {
-		p.old = c.withPartsOf(withNullApart(p.old, p.next), p.next)
+		p.old, p.next = c.withPartsOf(withNullApart(p.old, p.next), p.next), c.withPartsOf(p.next, p.old)
 	}
 	p.old, p.next = c.asAlternative(p.old, p.next), c.asAlternative(p.next, p.old)
 	old, next := p.old, p.next
@@ -208,7 +208,10 @@ func (c *comparison) part(p pair, at spot) {
 	for _, keyword := range []string{
 		"not", "if", "then", "else", "dependentSchemas", "contains", "unevaluatedItems", "unevaluatedProperties",
 	} {
-		c.lists(p, at, true, keyword)
+		// Like additionalProperties, false may go.
+		if rest := p.old.child(keyword); p.exact || rest != noOtherField || p.next.child(keyword) != nil {
+			c.lists(p, at, true, keyword)
+		}
 	}
 	c.lists(p, at, p.exact, "propertyNames")
 }

@@ -16,22 +16,22 @@ func propertiesOf(s *subschema) map[string]*subschema {
 	return all
 }
 
-// withPartsOf returns old with as many parts under $ref and allOf as next, where the added ones have no rules. So a new
-// part may bring optional fields. If next has old's place in the file among its parts, old becomes that part.
-func (c *comparison) withPartsOf(old, next *subschema) *subschema {
-	parts, k := next.under("$ref", "allOf"), c.kinds.of(old)
-	at := slices.IndexFunc(parts, func(e edge) bool { return e.to.resolved().Location == old.Location })
-	has := len(old.under("$ref", "allOf"))
+// withPartsOf returns s with as many parts under $ref and allOf as the other has, where the added ones have no rules. So
+// a new part may bring optional fields. If one of the other's parts has the place of s in the file, s becomes that part.
+func (c *comparison) withPartsOf(s, other *subschema) *subschema {
+	parts, k := other.under("$ref", "allOf"), c.kinds.of(s)
+	at := slices.IndexFunc(parts, func(e edge) bool { return e.to.resolved().Location == s.Location })
+	has := len(s.under("$ref", "allOf"))
 	if k != kindObject || at < 0 && has >= len(parts) {
-		return old
+		return s
 	}
-	whole := new(*old)
-	if whole.edges = slices.Clone(old.edges); at >= 0 {
+	whole := new(*s)
+	if whole.edges = slices.Clone(s.edges); at >= 0 {
 		whole, has = only(k), 0
 	}
 	for i, e := range parts[has:] {
-		if e.to = only(k); i == at {
-			e.to = old
+		if e.to = only(k | c.kinds.of(e.to)); i == at {
+			e.to = s
 		}
 		whole.edges = append(whole.edges, e)
 	}

@@ -104,8 +104,8 @@ func TestWarningsOfRulesThatValuesAvoid(t *testing.T) {
 		{field(`{"pattern":"^[^\\uD800-\\uDFFF]*$"}`), "half of a surrogate pair"},
 		{field(`{"type":"string","pattern":"^[\\uD800\\uDC00-\\uDBFF\\uDFFF]$"}`), ""},
 		{field(`{"patternProperties":{"/^a/":false}}`), "a pattern that nothing matches"},
-		{field(`{"allOf":[` + closed + `,` + more + `]}`), `a/allOf/0 refuses "b" of #/properties/E/properties/a/allOf/1`},
-		{field(`{"additionalProperties":false,"oneOf":[` + more + `]}`), `properties/a refuses "b"`},
+		{field(`{"type":"object","allOf":[` + closed + `,` + more + `]}`), `allOf/1 has "b", which #/properties/E/properties/a/allOf/0 refuses`},
+		{field(`{"type":"object","additionalProperties":false,"oneOf":[` + more + `]}`), `properties/a refuses`},
 		{field(`{"type":"object","oneOf":[` + closed + `,` + more + `]}`), ""},
 		{pasted(`{"type":"integer"}`), "refers to #/$defs/a, and not to the different #/properties/E/$defs/a"},
 		{pasted(`{"type":"string"}`), ""},
@@ -115,8 +115,26 @@ func TestWarningsOfRulesThatValuesAvoid(t *testing.T) {
 		{fileOf(`{"allOf":[{"type":"object","properties":{"b":{"type":"string"}}},{"properties":{"b":{"minLength":1}}}]}`), ""},
 		{field(`{"type":"object","anyOf":[{"required":["a"]},{"required":["b"]}]}`), ""},
 		{field(`{"type":"object","patternProperties":{"^[A-Z]+$":{}}}`), "does not check a key"},
-		{field(`{"type":"object","patternProperties":{"^(.*)$":{}}}`), ""},
-		{field(`{"anyOf":[{"type":"number","minimum":0},{"type":"string"}]}`), "also allows any number as text"},
+		{field(`{"type":"object","patternProperties":{"^.*":{}}}`), ""},
+		{field(`{"type":"object","patternProperties":{"^(.*)$":{}}}`), "does not check a key"},
+		{field(`{"type":"string","pattern":"^[a-z]*"}`), "only a part of the string"},
+		{field(`{"type":"string","pattern":"[0-9a-f]{32}"}`), "only a part of the string"},
+		{field(`{"type":"string","pattern":"^[^<>]*$"}`), ""},
+		{field(`{"type":["integer","string"],"minimum":1}`), "avoids them"},
+		{field(`{"type":["array","string"],"minLength":1}`), "add minItems"},
+		{field(`{"type":"array","contains":{"required":["a"]}}`), `contains has no "type"`},
+		{field(`{"type":"array","prefixItems":[{}]}`), "checks only the first item"},
+		{field(`{"type":"object","required":["total"],"properties":{"totla":{}}}`), `did you mean "totla"?`},
+		{field(`{"type":"object","required":["item","items"],"properties":{"items":{}}}`), ""},
+		{field(`{"type":"object","properties":{"b":{"type":"array"}},"if":{"required":["b"]},` +
+			`"then":{"properties":{"b":{"minLength":1}}}}`), "then/properties/b has minLength, which is ignored"},
+		{field(`{"type":"object","properties":{"b":{"type":"boolean"}},"if":{"properties":{"b":{"const":"true"}}},` +
+			`"then":{"required":["c"]}}`), "which that value can never be"},
+		{field(`{"type":"object","properties":{"b":{"type":"boolean"}},"if":{"properties":{"b":{"const":true}}},` +
+			`"then":{"required":["c"]}}`), ""},
+		{`{"properties":{"Order*":{}}}`, "is the name of one event type"},
+		{worstFiles()["shared parts"](5), "too complex to search"},
+		{field(`{"anyOf":[{"type":"number","minimum":0},{"type":"string"}]}`), "avoids them"},
 		{field(`{"type":"string","pattern":"^EUR|USD$"}`), "hold for one alternative only"},
 		{field(`{"type":"string","pattern":"^$|^(?:EUR|USD)$"}`), ""},
 		{field(`{"type":"string","contentEncoding":"base64"}`), "has contentEncoding, which is not checked"},
@@ -205,7 +223,8 @@ func TestFromText(t *testing.T) {
 		"maximum: .inf":         "line 1: JSON has no value .inf",
 		"a: !include other.yml": "line 1: the tag !include is not supported",
 		"a: &a [*a]":            "it has more than",
-		"a: &a {<<: *a}":        "it has more than",
+		"a: &a {b: *a, c: *a}\nd: {<<: *a, b: *a}": "it has more than",
+		"a: &a {<<: *a}": "it has more than",
 		"a0: &a0 [x]\n" + func() (bomb string) {
 			for i := range 40 {
 				bomb += fmt.Sprintf("a%d: &a%[1]d [*a%d, *a%[2]d]\n", i+1, i)
@@ -220,10 +239,17 @@ func TestFromText(t *testing.T) {
 	}
 }
 
+func TestLargeFilesAreSearchedWhole(t *testing.T) {
+	if got := mustCompile(t, worstFiles()["models"](300)).Warnings; got != nil {
+		t.Error(got)
+	}
+}
+
 func TestAMergeThatLosesFieldsWarns(t *testing.T) {
-	const base = "base: &base\n  properties: &fields {id: {}}\nE:\n  <<: *base\n  properties: "
+	const base = "base: &base\n  properties: &fields {id: {type: string}}\nE:\n  <<: *base\n  properties: "
 	for own, want := range map[string]string{
-		"{total: {}}":              `line 5: properties replaces what << brings, so "id" is lost; combine schemas with allOf`,
+		"{total: {}}":              `line 5: properties replaces what << brings, so id is lost; list both under allOf`,
+		"{id: {title: Id}}":        "line 5: id replaces what << brings, so type is lost; list both under allOf",
 		"{<<: *fields, total: {}}": "",
 	} {
 		if _, got, err := FromText([]byte(base+own), true); err != nil || strings.Join(got, "") != want {

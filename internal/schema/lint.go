@@ -1,9 +1,13 @@
 package schema
 
 import (
+	"cmp"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/santhosh-tekuri/jsonschema/v6"
 
 	"github.com/quorate/quorate/internal/base/shell"
 )
@@ -51,11 +55,13 @@ const maxWarnings = 20
 
 // lint collects what a file has that its author may expect to have an effect.
 type lint struct {
-	list    []string
-	more    int
-	formats []string          // those of strings that nothing checks
-	widths  []string          // the formats of integers that have no maximum
-	keys    map[string]string // of definitions, by their pointers
+	list      []string
+	more      int
+	formats   []string          // those of strings that nothing checks
+	widths    []string          // the formats of integers that lack a bound
+	keys      map[string]string // of definitions, by their pointers
+	work      int64             // for those keys
+	isPartial bool              // a search has run out of work
 }
 
 func (l *lint) add(s *subschema, format string, args ...any) {
@@ -103,6 +109,9 @@ func (l *lint) keywords(s *subschema, raw object) (asserts []string) {
 	if s.Ref != nil && s.Ref.Location == fileURL+"#" {
 		l.add(s, "refers to the top of the file, whose properties are the event types")
 	}
+	if len(s.PrefixItems) == 1 && raw["items"] == nil && raw["maxItems"] == nil {
+		l.add(s, "checks only the first item; for all, give the schema as items, without a list")
+	}
 	if s.If != nil && raw["then"] == nil && raw["else"] == nil {
 		l.add(s, "has if, which is ignored without then or else beside it")
 	}
@@ -124,27 +133,49 @@ func isMisplacedKeyword(s *subschema, name string) bool {
 	p := s.Properties[name]
 	switch name {
 	case "if", "not":
-		return p.Types == nil && (p.Properties != nil || p.Required != nil || p.AnyOf != nil) ||
+		return p.Types == nil && (p.Properties != nil || p.Required != nil) ||
 			name == "if" && s.Properties["then"] != nil && p.Properties != nil
 	case "additionalProperties", "unevaluatedProperties", "propertyNames":
-		return p.Bool != nil || name != "additionalProperties"
+		return p.Bool != nil || p.Types == nil && p.Pattern != nil
 	}
 	return false
 }
 
 // text warns of a format or an encoding that nothing checks.
 func (l *lint) text(s *subschema, encoding string) {
-	isWhole := s.pattern != nil && strings.HasPrefix(s.pattern.source, "^") && strings.Contains(s.pattern.source, "$")
+	isWhole := func(s *jsonschema.Schema) bool {
+		p, _ := s.Pattern.(*pattern)
+		return p != nil && p.err == nil && strings.HasPrefix(p.source, "^") && strings.Contains(p.source, "$") &&
+			!anyText.MatchString(p.source)
+	}
 	switch {
-	case encoding != "" && !isWhole:
+	case isWhole(s.Schema) || slices.ContainsFunc(s.AllOf, isWhole) || s.values != nil:
+	case encoding != "":
 		l.add(s, "has contentEncoding, which is not checked; add a pattern")
-	case s.format == "" || formatNamed(s.format) != nil || isWhole:
-	case s.kinds&kindString != 0:
-		if s.pattern == nil || !slices.Contains([]string{"starts_with", "ends_with", "includes"}, s.format) { // Zod's
-			l.formats = append(l.formats, shorten(s.format, 40))
+	case s.format == "" || formatNamed(s.format) != nil:
+	case s.kinds&kindInteger != 0 && strings.Contains(s.format, "int"):
+		if cmp.Or(s.Maximum, s.ExclusiveMaximum) == nil || cmp.Or(s.Minimum, s.ExclusiveMinimum) == nil {
+			l.widths = append(l.widths, shorten(s.format, 40))
 		}
-	case s.kinds&kindFraction == 0 && s.values == nil && s.Maximum == nil && s.ExclusiveMaximum == nil:
-		l.widths = append(l.widths, shorten(s.format, 40))
+	case s.kinds&^kindNull == kindArray:
+		l.add(s, "has format, which is ignored for an array; move it into items")
+	case s.kinds&kindString != 0 && !slices.Contains(formatsOfParts, s.format):
+		l.formats = append(l.formats, shorten(s.format, 40))
+	}
+}
+
+var (
+	formatsOfParts = []string{"starts_with", "ends_with", "includes"} // Zod writes them beside their patterns
+	anyText        = regexp.MustCompile(`^\^?\(?(\.|\[\\s\\S])[*+]\)?\$?$`)
+	endsWithCount  = regexp.MustCompile(`\{\d+(,\d+)?}$`)
+)
+
+// anchors warns of a pattern that was meant for the whole string.
+func (l *lint) anchors(s *subschema) {
+	p := s.pattern
+	if !anyText.MatchString(p.source) && !slices.Contains(formatsOfParts, s.format) &&
+		(p.matchesAll() || endsWithCount.MatchString(p.source[max(len(p.source)-20, 0):])) {
+		l.add(s, "has a pattern that needs to match only a part of the string; for all of it, write ^…$")
 	}
 }
 
@@ -167,8 +198,8 @@ func isMisplacedField(raw object, keyword string) bool {
 	field, _ := raw[keyword].(object)
 	properties, isObject := raw["properties"].(object)
 	typ, _ := field["type"].(string)
-	return isObject && slices.Contains(annotations, keyword) && (keyword == "id" && field != nil ||
-		kindsNamed([]string{typ}) != 0 && properties["type"] == nil)
+	return keyword == "id" && field != nil ||
+		isObject && slices.Contains(annotations, keyword) && kindsNamed([]string{typ}) != 0 && properties["type"] == nil
 }
 
 func (l *lint) warnings() []string {
@@ -179,6 +210,9 @@ func (l *lint) warnings() []string {
 	if slices.Sort(l.widths); l.widths != nil {
 		l.list = append(l.list, fmt.Sprintf("these formats of integers are not checked: %s; add minimum and maximum",
 			shorten(strings.Join(slices.Compact(l.widths), ", "), 200)))
+	}
+	if l.isPartial {
+		l.list = append(l.list, "the file is too complex to search all of it for rules that have no effect")
 	}
 	if l.more > 0 {
 		l.list = append(l.list, fmt.Sprintf("and %d more", l.more))

@@ -14,10 +14,11 @@ import (
 // metered is a file in the library's form, with a guard before each subschema. The library passes no state to what it
 // calls, so each goroutine needs a copy with a meter of its own.
 type metered struct {
-	root  *jsonschema.Schema
-	meter meter
-	visit int    // the work for one visit in the present event
-	key   []byte // see appendKey
+	root     *jsonschema.Schema
+	meter    meter
+	visit    int                     // the work for one visit in the present event
+	key      []byte                  // see appendKey
+	misspelt map[uintptr]misspelling // by the identity of an object in the present event
 
 	copies   map[*subschema]*jsonschema.Schema
 	sources  map[string]*subschema // by the Location of a copy
@@ -28,7 +29,7 @@ type metered struct {
 func newMetered(root *subschema) *metered {
 	m := &metered{
 		copies: map[*subschema]*jsonschema.Schema{}, sources: map[string]*subschema{},
-		matchers: map[*pattern]*matcher{},
+		matchers: map[*pattern]*matcher{}, misspelt: map[uintptr]misspelling{},
 	}
 	m.root = m.copyOf(root)
 	return m
@@ -52,6 +53,7 @@ func (m *metered) copyOf(s *subschema) *jsonschema.Schema {
 	c.Location, c.DraftVersion = strconv.Itoa(len(m.copies)), 2020
 	m.copies[s], m.sources[c.Location] = c, s
 	g := &guard{metered: m, subschema: s, guarded: c, checked: formatNamed(s.format), lookUps: lookUpsOf(s.Required)}
+	g.folded = s.foldedFields()
 	g.above = max(floatOf(s.Minimum, -1), floatOf(s.ExclusiveMinimum, -1))
 	g.below = min(floatOf(s.Maximum, 1), floatOf(s.ExclusiveMaximum, 1))
 	// The library calls Format before it does anything whose cost depends on the value, except for these.
@@ -72,9 +74,6 @@ func (m *metered) copyOf(s *subschema) *jsonschema.Schema {
 	for _, e := range s.edges {
 		g.count(e)
 		m.attach(c, e, m.copyOf(e.to))
-	}
-	if c.Properties != nil && !s.isTop && !s.isClosed() {
-		c.Extensions = append(c.Extensions, m.spellingsOf(c.Properties))
 	}
 	return c
 }
@@ -162,7 +161,8 @@ type guard struct {
 	*subschema
 	guarded *jsonschema.Schema
 	checked *format
-	tags    []edge // checked first, so that the library does not descend into each alternative
+	folded  map[string]string // see foldedFields
+	tags    []edge            // checked first, so that the library does not descend into each alternative
 
 	inPlace, perField, perItem int // how many subschemas may apply to the value, to a field, and to an item
 	lookUps                    int // of names in an object
@@ -248,6 +248,10 @@ func (g *guard) check(v value) error {
 		}
 		if wrong.edge != nil {
 			return wrong
+		}
+		if g.folded != nil {
+			g.meter.charge(workPerField * len(fields))
+			g.noteSpellings(fields)
 		}
 	}
 	g.meter.charge(work + g.inPlace*g.visit + len(g.asserts)*g.visit/8)

@@ -44,16 +44,37 @@ type patterns struct {
 var errPatternsTooLarge = errors.New("the patterns of the file are too large together; " +
 	"replace long repetitions such as {1,1000} with maxLength")
 
-// decimalStart begins Pydantic's patterns for a Decimal. Some lack a $ on one branch, and would match any text.
-const decimalStart = `^(?!^[-+.]*$)[+-]?0*`
+// isDecimal recognizes Pydantic's patterns for a Decimal. Some lack a $ on one branch, and would match any text.
+func (p *pattern) isDecimal() bool { return strings.HasPrefix(p.source, `^(?!^[-+.]*$)[+-]?0*`) }
+
+// matchesAll reports whether the pattern matches the empty text at the start of every text, or at its end.
+func (p *pattern) matchesAll() bool {
+	for _, allowed := range []syntax.EmptyOp{syntax.EmptyBeginText, syntax.EmptyEndText} {
+		seen := map[uint32]bool{}
+		for todo := []uint32{uint32(p.prog.Start)}; len(todo) > 0 && len(seen) < 200; todo = todo[1:] {
+			in := &p.prog.Inst[todo[0]]
+			switch {
+			case seen[todo[0]]:
+			case in.Op == syntax.InstMatch:
+				return true
+			case in.Op == syntax.InstAlt || in.Op == syntax.InstAltMatch:
+				todo = append(todo, in.Out, in.Arg)
+			case in.Op == syntax.InstNop || in.Op == syntax.InstEmptyWidth && syntax.EmptyOp(in.Arg) == allowed:
+				todo = append(todo, in.Out)
+			}
+			seen[todo[0]] = true
+		}
+	}
+	return false
+}
 
 // compile implements jsonschema.RegexpEngine. It leaves errors to the caller, who knows whether a format can stand in.
 func (ps *patterns) compile(source string) (jsonschema.Regexp, error) {
 	p := ps.known[source]
 	if p == nil {
 		p = &pattern{source: source}
-		if strings.HasPrefix(source, decimalStart) {
-			source += "$"
+		if p.isDecimal() {
+			source += `(?:[eE][+-]?\d+)?$`
 		}
 		if ps.size += 2 * len(source); ps.size > maxPatternSize {
 			p.err = errPatternsTooLarge

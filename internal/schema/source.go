@@ -2,6 +2,7 @@ package schema
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -131,7 +132,7 @@ func (c *converter) fieldsOf(n *yaml.Node, depth int) (fields []*yaml.Node, _ er
 			name := pair[0].Value
 			if c.merged++; has[name] == nil {
 				has[name], fields = pair[1], append(fields, pair...)
-			} else if name == "properties" || name == "required" {
+			} else {
 				c.noteReplaced(name, has[name], pair[1], depth+1)
 			}
 		}
@@ -139,14 +140,16 @@ func (c *converter) fieldsOf(n *yaml.Node, depth int) (fields []*yaml.Node, _ er
 	return fields, nil
 }
 
-// noteReplaced warns if a keyword's value lacks a name of the merged one, which it replaces.
-func (c *converter) noteReplaced(keyword string, own, merged *yaml.Node, depth int) {
-	kept := setOf(c.namesIn(own, depth))
-	for _, name := range c.namesIn(merged, depth) {
-		if !kept[name] {
-			warning := fmt.Sprintf("line %d: %s replaces what << brings, so %.40q is lost; combine schemas with allOf",
-				own.Line, keyword, name)
-			if len(c.warnings) < maxWarnings && !slices.Contains(c.warnings, warning) {
+// noteReplaced warns if a field's own value lacks a part of the merged one, which it replaces.
+func (c *converter) noteReplaced(field string, own, merged *yaml.Node, depth int) {
+	kept, theirs := c.partsOf(field, own, depth), c.partsOf(field, merged, depth)
+	for _, name := range sortedKeys(theirs) {
+		if kept[name] != nil {
+			c.noteReplaced(name, kept[name], theirs[name], depth+1)
+		} else if len(c.warnings) < maxWarnings && !slices.Contains(describing, name) {
+			warning := fmt.Sprintf("line %d: %.40s replaces what << brings, so %.40s is lost; list both under allOf",
+				own.Line, field, name)
+			if !slices.Contains(c.warnings, warning) {
 				c.warnings = append(c.warnings, warning)
 			}
 			return
@@ -154,20 +157,24 @@ func (c *converter) noteReplaced(keyword string, own, merged *yaml.Node, depth i
 	}
 }
 
-// namesIn returns the items of a list, or the names in a mapping.
-func (c *converter) namesIn(n *yaml.Node, depth int) (names []string) {
+// partsOf returns the fields of a mapping, or the items of a list whose rules add up, by their names.
+func (c *converter) partsOf(field string, n *yaml.Node, depth int) map[string]*yaml.Node {
+	parts := map[string]*yaml.Node{}
 	if n.Kind == yaml.AliasNode {
 		n = n.Alias
 	}
-	items, step := n.Content, 1
-	if c.merged += len(items); n.Kind == yaml.MappingNode {
-		items, _ = c.fieldsOf(n, depth) // writing it gives the error
-		step = 2
+	if n.Kind == yaml.MappingNode {
+		fields, _ := c.fieldsOf(n, depth) // writing it gives the error
+		for pair := range slices.Chunk(fields, 2) {
+			parts[pair[0].Value] = pair[1]
+		}
+	} else if c.merged += len(n.Content); (field == "required" || field == "allOf") && c.merged <= api.MaxSchemaBytes {
+		for _, item := range n.Content {
+			item = cmp.Or(item.Alias, item)
+			parts[cmp.Or(item.Value, fmt.Sprint("the schema in line ", item.Line))] = new(yaml.Node)
+		}
 	}
-	for item := range slices.Chunk(items, step) {
-		names = append(names, item[0].Value)
-	}
-	return names
+	return parts
 }
 
 var yamlVersion = regexp.MustCompile(`(?m)^%YAML 1\.2`)

@@ -22,10 +22,10 @@ type subschema struct {
 	assumed  *member // its default
 	format   string  // only formatNamed knows whether it is checked
 	pattern  *pattern
-	height   int // of the subschemas that apply to the same value; negative while they are walked
+	family   *family // nil for those below, which have no fields
+	height   int     // of the subschemas that apply to the same value; negative while they are walked
 	// The library copies a value's names for it, since it or a subschema around it asks which are unevaluated.
 	isTracked bool
-	endsMap   bool // it applies to the keys that patternProperties leaves
 	isTop     bool // its properties are event types
 	isChoice  bool // it is an alternative of anyOf or oneOf
 }
@@ -48,6 +48,8 @@ func (e edge) inPlace() bool {
 var (
 	anything = &subschema{Schema: &jsonschema.Schema{Bool: new(true)}, kinds: anyKind}
 	nothing  = &subschema{Schema: &jsonschema.Schema{Bool: new(false)}, asserts: []string{"false"}}
+	// noOtherField closes an object whose fields have fixed names. What it refuses is no key of a map.
+	noOtherField = new(*nothing)
 )
 
 // under returns the edges of these keywords.

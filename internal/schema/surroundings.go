@@ -75,7 +75,7 @@ func (x surroundings) ofField(name string) []*subschema {
 	return x.collect(func(s *subschema, e edge) bool {
 		switch e.keyword {
 		case "properties":
-			return strings.EqualFold(e.name, name) // see spellings
+			return strings.EqualFold(e.name, name) // see spelling.go
 		case "patternProperties":
 			return x.matches(e.pattern, name)
 		case "additionalProperties", "unevaluatedProperties":
@@ -108,6 +108,6 @@ func (x surroundings) needs(name string) bool {
 			}
 		}
 		x.meter.charge(10 * len(s.Required))
-		return slices.Contains(s.Required, name)
+		return slices.ContainsFunc(s.Required, func(other string) bool { return strings.EqualFold(other, name) })
 	})
 }

@@ -120,10 +120,7 @@ func (f fault) violation(file *File, data value) *Violation {
 		if last.isPublic {
 			return file.violation(path, "items", "is not allowed")
 		}
-		if f.source == givenAgain {
-			return file.violation(path, ruleJSON, "is given again in another case, which some readers take instead")
-		}
-		last.isPublic = !f.source.endsMap && len(last.token) <= 40 && looksLikeAName.MatchString(last.token)
+		last.isPublic = f.source == noOtherField && len(last.token) <= 40 && looksLikeAName.MatchString(last.token)
 		return file.violation(path, ruleUnknown, "is not allowed")
 	case *kind.Required:
 		return file.violation(append(path, step{k.Missing[0], true}), "required", "is required")
@@ -241,7 +238,7 @@ func digitsOf(n *big.Rat) string {
 var looksLikeAName = regexp.MustCompile(`^[\pL_$@][\pL_$-]*\d{0,2}$`)
 
 func (f *File) violation(path []step, rule, message string) *Violation {
-	pointer := pointerTo(path, func(name string) bool { return f.fields[fold(name)] })
+	pointer := pointerTo(path, func(name string) bool { return f.fields[name] })
 	return &Violation{Path: pointer, Rule: rule, Message: cmp.Or(pointer, "the data") + " " + message}
 }
 
