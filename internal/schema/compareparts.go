@@ -16,8 +16,8 @@ func propertiesOf(s *subschema) map[string]*subschema {
 	return all
 }
 
-// withPartsOf returns s with as many parts under $ref and allOf as the other has, where the added ones have no rules. So
-// a new part may bring optional fields. If one of the other's parts has the place of s in the file, s becomes that part.
+// withPartsOf returns s with as many parts under $ref and allOf as the other has. The added ones have no rules, so a
+// new part may bring optional fields. If a part of the other has the place of s in the file, s becomes that part.
 func (c *comparison) withPartsOf(s, other *subschema) *subschema {
 	parts, k := other.under("$ref", "allOf"), c.kinds.of(s)
 	at := slices.IndexFunc(parts, func(e edge) bool { return e.to.resolved().Location == s.Location })

@@ -147,7 +147,8 @@ func (v valueLint) mistakeIn(s *subschema, at site) string {
 }
 
 func namesOrLimitsFields(s *subschema) bool {
-	return s.Properties != nil || s.AdditionalProperties != nil || s.PropertyNames != nil || s.UnevaluatedProperties != nil
+	return s.Properties != nil || s.AdditionalProperties != nil || s.PropertyNames != nil ||
+		s.UnevaluatedProperties != nil
 }
 
 // misspeltIn warns of a name in a rule that no property has, although one is similar.
@@ -162,8 +163,8 @@ func (v valueLint) misspeltIn(s *subschema, at site) string {
 		var others []string
 		for _, o := range at.all {
 			for _, e := range o.under("properties") {
-				if v.meter.charge(workPerValue + 10*len(name)*len(e.name) + 5*len(named)); !slices.Contains(named, e.name) ||
-					o == s && !slices.Contains(s.Required, e.name) {
+				v.meter.charge(workPerValue + 10*len(name)*len(e.name) + 5*len(named))
+				if !slices.Contains(named, e.name) || o == s && !slices.Contains(s.Required, e.name) {
 					others = append(others, e.name)
 				}
 			}

@@ -143,7 +143,8 @@ func (t *translator) body(p *pattern, depth int) bool {
 			open--
 			out.WriteByte(')')
 		case c == '|' && open == 0 && depth == 0:
-			p.hasOpenBranch = p.hasOpenBranch || !strings.HasSuffix(out.String(), "$") || !strings.HasPrefix(t.rest, "|^")
+			isClosed := strings.HasSuffix(out.String(), "$") && strings.HasPrefix(t.rest, "|^")
+			p.hasOpenBranch = p.hasOpenBranch || !isClosed
 			out.WriteString(t.take(1))
 		case c != '(':
 			out.WriteString(t.take(1))

@@ -106,7 +106,8 @@ func licenceOf(t *testing.T, dir string) string {
 		t.Fatalf("the licence in %s is none that is known here: may the program contain it? If so, add it to licences",
 			dir)
 	}
-	if notice, _ := os.ReadFile(filepath.Join(dir, "NOTICE")); strings.Contains(string(notice), "original MIT license") {
+	notice, _ := os.ReadFile(filepath.Join(dir, "NOTICE")) // most modules have none
+	if strings.Contains(string(notice), "original MIT license") {
 		return name + " and MIT"
 	}
 	return name
