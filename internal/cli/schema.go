@@ -100,6 +100,10 @@ func (c *schemaPutCmd) Run(e *env) error {
 		if err != nil {
 			return err
 		}
+		if res.Created && res.Version > 0 {
+			fmt.Fprintf(e.stderr, "quorate: note: schema %s was deleted, so the file is not compared with its earlier "+
+				"versions; quorate schema check shows whether the stored events fit\n", res.Name)
+		}
 		c.noteStores(ctx, e, cl, res.Stores)
 		return c.print(e, res, func(w *tabwriter.Writer) {
 			state, misfits := "is at", "refused"

@@ -55,7 +55,7 @@ func (b *builder) file(compiled *jsonschema.Schema) (*File, error) {
 	if b.err != nil {
 		return nil, b.err
 	}
-	findFamilies(b.all)
+	hasPatterns := map[*subschema]bool{}
 	f := &File{types: map[string][]*subschema{}, fields: map[string]bool{}}
 	for _, s := range b.all {
 		not := s.child("not")
@@ -69,7 +69,7 @@ func (b *builder) file(compiled *jsonschema.Schema) (*File, error) {
 			if e.keyword == "properties" {
 				f.fields[e.name] = true
 			} else if (e.keyword == "additionalProperties" || e.keyword == "unevaluatedProperties") &&
-				e.to.Bool != nil && !*e.to.Bool && !s.family.hasPatterns {
+				e.to.Bool != nil && !*e.to.Bool && !s.hasPatterns(hasPatterns) {
 				s.edges[i].to = noOtherField
 			} else if e.keyword == "anyOf" || e.keyword == "oneOf" {
 				e.to.resolved().isChoice = e.to.resolved().Bool == nil

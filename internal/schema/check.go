@@ -44,9 +44,7 @@ func (c *Checker) checkAs(f *File, typ string, data []byte, isBinary bool) (v *V
 		if cap(m.key) > 4<<10 {
 			m.key = nil
 		}
-		if len(m.misspelt) > 0 {
-			m.misspelt = map[uintptr]misspelling{}
-		}
+		m.misspelt = misspellings{}
 		f.copies.Put(m)
 		if failure := recover(); failure != nil {
 			v = &Violation{Rule: "cost", Message: "the data takes too long to check; " +
@@ -77,9 +75,12 @@ func (c *Checker) checkAs(f *File, typ string, data []byte, isBinary bool) (v *V
 		m.visit += workPerLevel*d.deepest + d.longest/4
 	}
 	err := m.root.Validate(object{typ: decoded})
-	if len(m.misspelt) > 0 {
-		flaw := m.firstMisspelling(decoded)
-		return f.violation(flaw.steps(), ruleJSON, flaw.message)
+	if m.misspelt.meant != nil {
+		m.misspelt.clearing = true
+		m.root.Validate(object{typ: decoded}) // its verdict is the same
+		if flaw := m.firstMisspelling(decoded); flaw != nil {
+			return f.violation(flaw.steps(), ruleJSON, flaw.message)
+		}
 	}
 	if err != nil {
 		return m.explain(f, err, decoded)

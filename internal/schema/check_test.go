@@ -101,6 +101,12 @@ func TestViolations(t *testing.T) {
 		{`{"properties":{"total":{"minimum":0}}}`, `{"TOTAL":-5}`, "json: /TOTAL differs only in case from total" + someReaders},
 		{`{"items":{"not":{"required":["role"],"properties":{"role":{"const":"admin"}}}}}`,
 			`[{},{"Role":"admin"},{"ROLE":1}]`, "json: /1/Role differs only in case from role" + someReaders},
+		{`{"properties":{"total":{}},"patternProperties":{"^T.x":{}}}`, `{"Total":1}`,
+			"json: /Total differs only in case from total" + someReaders},
+		{`{"properties":{"total":{}},"patternProperties":{"^T":{}}}`, `{"Total":1}`, ""},
+		{`{"anyOf":[{"required":["name"]},{"additionalProperties":{"type":"integer"}}]}`, `{"Name":1}`, ""},
+		{`{"oneOf":[{"properties":{"k":{"const":1},"id":{}}},{"properties":{"k":{"const":2},"ID":{}}}]}`, `{"k":1,"ID":1}`,
+			"json: /ID differs only in case from id" + someReaders},
 		{`{"dependentRequired":{"card":["cvc"]}}`, `{"Card":1}`, "json: /Card differs only in case from card" + someReaders},
 		{`{"allOf":[{"properties":{"id":{}}},{"properties":{"ID":{}}}]}`, `{"id":1,"ID":2}`, ""},
 		{`{"properties":{"name":{}},"additionalProperties":{"type":"integer"}}`, `{"name":"","Name":2}`, ""},
@@ -163,7 +169,8 @@ func TestBoundsAreExact(t *testing.T) {
 
 func TestPydanticsPatternForADecimalMatchesToTheEnd(t *testing.T) {
 	f := mustCompile(t, fileOf(`{"pattern":"^(?!^[-+.]*$)[+-]?0*(?:\\d{0,8}|(?=[\\d.]{1,11}0*$)\\d{0,8}\\.\\d{0,2}0*$)"}`))
-	for text, fits := range map[string]bool{"12": true, "12.50": true, "0E-8": true, "abc": false, "12,50": false} {
+	for text, fits := range map[string]bool{"12": true, "12.50": true, "0E-8": true, "1.5E+3": true,
+		"abc": false, "12,50": false, "e5": false, "1e9": false, "1E-3": false} {
 		if got := verdict(f, "E", `"`+text+`"`); (got == "") != fits {
 			t.Errorf("%s: %q", text, got)
 		}

@@ -112,7 +112,7 @@ func TestCompare(t *testing.T) {
 		{`{"anyOf":[` + circle + `,{"type":"object","required":["kind"],"properties":{"kind":{"const":"circle"}}}]}`, circle, blurred},
 		{`{"allOf":[` + circle + `]}`, `{"allOf":[` + circle + `,` + a + `]}`, ""},
 		{`{"allOf":[` + circle + `]}`, `{"allOf":[` + circle + `,{"required":["r"]}]}`, "E: /r becomes required"},
-		{`{"allOf":[` + circle + `]}`, `{"allOf":[` + circle + `,{"properties":{"R":{"const":1}}}]}`, "E: /R gets further rules"},
+		{`{"allOf":[` + circle + `]}`, `{"allOf":[` + circle + `,{"properties":{"r":{"const":1}}}]}`, "E: /r gets further rules"},
 		{`{"$defs":{"c":` + circle + `},"$ref":"#/properties/E/$defs/c"}`,
 			`{"$defs":{"c":` + circle + `},"$ref":"#/properties/E/$defs/c",` + a[1:], ""},
 		{`{"type":["string","null"],"format":"date"}`, `{"anyOf":[{"type":"string","format":"date"},{"type":"null"}]}`, ""},

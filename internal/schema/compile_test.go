@@ -132,6 +132,9 @@ func TestWarningsOfRulesThatValuesAvoid(t *testing.T) {
 			`"then":{"required":["c"]}}`), "which that value can never be"},
 		{field(`{"type":"object","properties":{"b":{"type":"boolean"}},"if":{"properties":{"b":{"const":true}}},` +
 			`"then":{"required":["c"]}}`), ""},
+		{field(`{"type":"object","propertyNames":{"maximum":1}}`), "propertyNames has maximum, which is ignored"},
+		{field(`{"type":"object","propertyNames":{"maxLength":9},"patternProperties":{"^a":{}}}`), "does not check a key"},
+		{field(`{"anyOf":[{"type":"integer","maximum":9007199254740991},{"type":"string"}]}`), ""},
 		{`{"properties":{"Order*":{}}}`, "is the name of one event type"},
 		{worstFiles()["shared parts"](5), "too complex to search"},
 		{field(`{"anyOf":[{"type":"number","minimum":0},{"type":"string"}]}`), "avoids them"},

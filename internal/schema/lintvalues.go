@@ -3,6 +3,7 @@ package schema
 import (
 	"cmp"
 	"fmt"
+	"math/big"
 	"slices"
 
 	"github.com/quorate/quorate/internal/base/shell"
@@ -69,6 +70,8 @@ func (v valueLint) visit(own []*subschema, at site) {
 		beside := outer[p]
 		if p.keyword == "contains" {
 			beside = slices.Concat(outer[slot{keyword: "items"}], inner[slot{keyword: "items"}])
+		} else if p.keyword == "propertyNames" {
+			beside = []*subschema{anyName}
 		}
 		v.visit(inner[p], site{v.partsOf(beside), at.depth + 1, at.under})
 	}
@@ -83,6 +86,8 @@ func (v valueLint) visit(own []*subschema, at site) {
 	}
 }
 
+var anyName = only(kindString)
+
 // slot is the fields or items to which a subschema applies.
 type slot struct{ keyword, name string }
 
@@ -94,7 +99,8 @@ func membersOf(all []*subschema) (order []slot, members map[slot][]*subschema) {
 			at := slot{e.keyword, fmt.Sprint(i)}
 			order, members[at] = append(order, at), append(members[at], e.to)
 		}
-		for _, e := range s.under("properties", "patternProperties", "additionalProperties", "items", "contains") {
+		for _, e := range s.under("properties", "patternProperties", "additionalProperties", "unevaluatedProperties",
+			"propertyNames", "items", "contains", "unevaluatedItems") {
 			at := slot{e.keyword, e.name}
 			order, members[at] = append(order, at), append(members[at], e.to)
 		}
@@ -131,9 +137,11 @@ func (v valueLint) mistakeIn(s *subschema, at site) string {
 			`add "additionalProperties": false`
 	case hasUnboundedText(s):
 		return `has bounds for a number, but a text such as "-5" avoids them; if that is wrong, allow only one type`
-	case admitted&kindArray != 0 && admitted != anyKind && cmp.Or(s.MinLength, s.MaxLength) != nil &&
-		cmp.Or(s.MinItems, s.MaxItems) == nil:
-		return "limits the length of a string, but not of the array that it also allows; add minItems or maxItems"
+	case admitted != anyKind && cmp.Or(s.MinLength, s.MaxLength) != nil &&
+		(admitted&kindArray != 0 && cmp.Or(s.MinItems, s.MaxItems) == nil ||
+			admitted&kindObject != 0 && cmp.Or(s.MinProperties, s.MaxProperties) == nil):
+		return "limits the length of a string, but not of the array or object that it also allows; " +
+			"add minItems or minProperties, or their maximums"
 	}
 	for _, closed := range at.all {
 		for _, e := range s.under("properties") {
@@ -147,8 +155,9 @@ func (v valueLint) mistakeIn(s *subschema, at site) string {
 }
 
 func namesOrLimitsFields(s *subschema) bool {
-	return s.Properties != nil || s.AdditionalProperties != nil || s.PropertyNames != nil ||
-		s.UnevaluatedProperties != nil
+	names := s.child("propertyNames")
+	return s.Properties != nil || s.AdditionalProperties != nil || s.UnevaluatedProperties != nil ||
+		names != nil && (names.resolved().pattern != nil || names.resolved().values != nil)
 }
 
 // misspeltIn warns of a name in a rule that no property has, although one is similar.
@@ -184,8 +193,10 @@ func (v valueLint) matchesAnyName(e edge) bool {
 // hasUnboundedText reports whether s allows a number within bounds, or a text that may be a number beyond them.
 func hasUnboundedText(s *subschema) bool {
 	isBounded := func(s *subschema) bool {
-		return s.kinds&kindInteger != 0 &&
-			cmp.Or(s.Minimum, s.Maximum, s.ExclusiveMinimum, s.ExclusiveMaximum, s.MultipleOf) != nil
+		bounds := []*big.Rat{s.Minimum, s.Maximum, s.ExclusiveMinimum, s.ExclusiveMaximum, s.MultipleOf}
+		return s.kinds&kindInteger != 0 && slices.ContainsFunc(bounds, func(b *big.Rat) bool {
+			return b != nil && b.Num().BitLen() < 53 // Zod bounds every integer by what JavaScript can hold
+		})
 	}
 	bounded, text := false, false
 	for _, e := range s.under("anyOf", "oneOf") {

@@ -1,7 +1,10 @@
 package schema
 
 import (
+	"math/big"
+	"regexp"
 	"regexp/syntax"
+	"strings"
 	"unicode/utf8"
 )
 
@@ -33,7 +36,25 @@ func newMatcher(p *pattern, m *meter) *matcher {
 // MatchString implements jsonschema.Regexp.
 func (x *matcher) MatchString(s string) bool {
 	defer x.forget()
+	if x.isDecimal() {
+		s = x.withoutExponent(s)
+	}
 	return x.run(s, 0, true)
+}
+
+var scientific = regexp.MustCompile(`^[+-]?\d{1,60}(\.\d{1,60})?[eE][+-]?\d{1,2}$`)
+
+// withoutExponent writes out a number such as 1E+3. Pydantic sends those, although its patterns have no exponent.
+func (x *matcher) withoutExponent(s string) string {
+	if len(s) > 130 || !strings.ContainsAny(s, "eE") {
+		return s
+	}
+	if x.meter.charge(40 * workPerNumber); !scientific.MatchString(s) {
+		return s
+	}
+	n, _ := new(big.Rat).SetString(s)
+	places, _ := n.FloatPrec()
+	return n.FloatString(places)
 }
 
 func (x *matcher) forget() {

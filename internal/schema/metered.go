@@ -16,9 +16,9 @@ import (
 type metered struct {
 	root     *jsonschema.Schema
 	meter    meter
-	visit    int                     // the work for one visit in the present event
-	key      []byte                  // see appendKey
-	misspelt map[uintptr]misspelling // by the identity of an object in the present event
+	visit    int          // the work for one visit in the present event
+	key      []byte       // see appendKey
+	misspelt misspellings // of the present event
 
 	copies   map[*subschema]*jsonschema.Schema
 	sources  map[string]*subschema // by the Location of a copy
@@ -29,7 +29,7 @@ type metered struct {
 func newMetered(root *subschema) *metered {
 	m := &metered{
 		copies: map[*subschema]*jsonschema.Schema{}, sources: map[string]*subschema{},
-		matchers: map[*pattern]*matcher{}, misspelt: map[uintptr]misspelling{},
+		matchers: map[*pattern]*matcher{},
 	}
 	m.root = m.copyOf(root)
 	return m
@@ -53,7 +53,7 @@ func (m *metered) copyOf(s *subschema) *jsonschema.Schema {
 	c.Location, c.DraftVersion = strconv.Itoa(len(m.copies)), 2020
 	m.copies[s], m.sources[c.Location] = c, s
 	g := &guard{metered: m, subschema: s, guarded: c, checked: formatNamed(s.format), lookUps: lookUpsOf(s.Required)}
-	g.folded = s.foldedFields()
+	g.names = m.spellingsOf(s)
 	g.above = max(floatOf(s.Minimum, -1), floatOf(s.ExclusiveMinimum, -1))
 	g.below = min(floatOf(s.Maximum, 1), floatOf(s.ExclusiveMaximum, 1))
 	// The library calls Format before it does anything whose cost depends on the value, except for these.
@@ -161,8 +161,8 @@ type guard struct {
 	*subschema
 	guarded *jsonschema.Schema
 	checked *format
-	folded  map[string]string // see foldedFields
-	tags    []edge            // checked first, so that the library does not descend into each alternative
+	names   spellings
+	tags    []edge // checked first, so that the library does not descend into each alternative
 
 	inPlace, perField, perItem int // how many subschemas may apply to the value, to a field, and to an item
 	lookUps                    int // of names in an object
@@ -249,10 +249,7 @@ func (g *guard) check(v value) error {
 		if wrong.edge != nil {
 			return wrong
 		}
-		if g.folded != nil {
-			g.meter.charge(workPerField * len(fields))
-			g.noteSpellings(fields)
-		}
+		g.checkSpellings(fields)
 	}
 	g.meter.charge(work + g.inPlace*g.visit + len(g.asserts)*g.visit/8)
 	if text, is := v.(string); is && g.checked != nil {

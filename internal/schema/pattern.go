@@ -51,7 +51,7 @@ func (p *pattern) isDecimal() bool { return strings.HasPrefix(p.source, `^(?!^[-
 func (p *pattern) matchesAll() bool {
 	for _, allowed := range []syntax.EmptyOp{syntax.EmptyBeginText, syntax.EmptyEndText} {
 		seen := map[uint32]bool{}
-		for todo := []uint32{uint32(p.prog.Start)}; len(todo) > 0 && len(seen) < 200; todo = todo[1:] {
+		for todo := []uint32{uint32(p.prog.Start)}; len(todo) > 0 && len(seen) < 32; todo = todo[1:] {
 			in := &p.prog.Inst[todo[0]]
 			switch {
 			case seen[todo[0]]:
@@ -74,7 +74,7 @@ func (ps *patterns) compile(source string) (jsonschema.Regexp, error) {
 	if p == nil {
 		p = &pattern{source: source}
 		if p.isDecimal() {
-			source += `(?:[eE][+-]?\d+)?$`
+			source += "$"
 		}
 		if ps.size += 2 * len(source); ps.size > maxPatternSize {
 			p.err = errPatternsTooLarge

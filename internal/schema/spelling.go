@@ -14,37 +14,6 @@ import (
 // fold returns the same text for names that Go's encoding/json takes for one.
 func fold(name string) string { return strings.ToLower(strings.ToUpper(name)) }
 
-// family is the subschemas that may apply to the same value, directly or through others.
-type family struct {
-	names       map[string]bool // of the fields that they have rules for
-	hasPatterns bool            // one has patternProperties
-}
-
-// findFamilies sets the family of each subschema.
-func findFamilies(all []*subschema) {
-	near := map[*subschema][]*subschema{}
-	for _, s := range all {
-		for _, e := range s.edges {
-			if e.inPlace() {
-				near[s], near[e.to] = append(near[s], e.to), append(near[e.to], s)
-			}
-		}
-	}
-	for _, first := range all {
-		f := &family{names: map[string]bool{}}
-		for todo := []*subschema{first}; len(todo) > 0; {
-			s := todo[len(todo)-1]
-			if todo = todo[:len(todo)-1]; s.family == nil {
-				s.family, f.hasPatterns = f, f.hasPatterns || s.PatternProperties != nil
-				for _, name := range s.namedFields() {
-					f.names[name] = true
-				}
-				todo = append(todo, near[s]...)
-			}
-		}
-	}
-}
-
 // namedFields returns the names of the fields that s itself has rules for.
 func (s *subschema) namedFields() []string {
 	names := slices.Clone(s.Required)
@@ -57,39 +26,74 @@ func (s *subschema) namedFields() []string {
 	return names
 }
 
-// foldedFields returns the named fields of s by the result of fold. It is nil if s has rules for all other names.
-func (s *subschema) foldedFields() (folded map[string]string) {
-	rest := s.child("additionalProperties")
-	if s.isTop || s.PatternProperties != nil || rest != nil && !rest.isAnything() {
-		return nil
-	}
-	for _, name := range s.namedFields() {
-		if folded == nil {
-			folded = map[string]string{}
-		}
-		folded[fold(name)] = cmp.Or(folded[fold(name)], name)
-	}
-	return folded
+// spellings has the names of the fields that one subschema has rules for.
+type spellings struct {
+	exact    map[string]bool
+	folded   map[string]string // by the result of fold
+	patterns []*matcher
+	isMap    bool // it has rules for all other names, and admits some
 }
 
-// misspelling is a field whose name differs only in case from the one that is meant.
-type misspelling struct{ name, meant string }
+func (m *metered) spellingsOf(s *subschema) (x spellings) {
+	if s.isTop {
+		return x
+	}
+	if names := s.namedFields(); len(names) > 0 {
+		x.exact, x.folded = setOf(names), map[string]string{}
+		for _, name := range names {
+			x.folded[fold(name)] = cmp.Or(x.folded[fold(name)], name)
+		}
+	}
+	for _, e := range s.under("patternProperties") {
+		x.patterns = append(x.patterns, m.matcherOf(e.pattern))
+	}
+	rest := s.child("additionalProperties")
+	x.isMap = rest != nil && !rest.isAnything() && !rest.isNothing()
+	return x
+}
+
+func (x *spellings) describes(name string) bool {
+	return x.isMap || x.exact[name] ||
+		slices.ContainsFunc(x.patterns, func(p *matcher) bool { return p.MatchString(name) })
+}
+
+// misspellings are the fields of one event whose names differ only in case from one that a subschema has. A first
+// validation notes them. If there are any, a second one clears those that another subschema of their object describes.
+type misspellings struct {
+	meant    map[uintptr]map[string]string // by the identity of an object, and a field's name
+	clearing bool
+}
 
 // identity tells the objects of an event apart, since a guard does not know where its value is.
 func identity(fields object) uintptr { return reflect.ValueOf(fields).Pointer() }
 
-// noteSpellings records the first misspelling in the object.
-func (g *guard) noteSpellings(fields object) {
+func (g *guard) checkSpellings(fields object) {
+	found, id := &g.misspelt, identity(fields)
+	if found.clearing {
+		for name := range found.meant[id] {
+			if g.meter.charge(workPerField + len(name)); g.names.describes(name) {
+				delete(found.meant[id], name)
+			}
+		}
+		return
+	}
+	if g.names.exact == nil || g.isClosed() {
+		return
+	}
+	g.meter.charge(workPerField * len(fields))
 	for name := range fields {
-		if g.family.names[name] {
+		if g.names.exact[name] {
 			continue
 		}
 		g.meter.charge(workPerField + 25*len(name))
-		if meant, is := g.folded[fold(name)]; is {
-			g.meter.charge(workPerObject)
-			if first, has := g.misspelt[identity(fields)]; !has || name < first.name {
-				g.misspelt[identity(fields)] = misspelling{name, meant}
+		if meant, is := g.names.folded[fold(name)]; is {
+			if g.meter.charge(workPerObject); found.meant == nil {
+				found.meant = map[uintptr]map[string]string{}
 			}
+			if found.meant[id] == nil {
+				found.meant[id] = map[string]string{}
+			}
+			found.meant[id][name] = meant
 		}
 	}
 }
@@ -105,12 +109,12 @@ func (m *metered) firstMisspelling(v value) *flaw {
 			}
 		}
 	case object:
-		if found, is := m.misspelt[identity(v)]; is {
-			return &flaw{[]step{{found.name, true}},
-				"differs only in case from " + shorten(found.meant, 80) + ", and some readers take it for that field"}
-		}
 		m.meter.charge(5 * workPerField * len(v))
 		for _, name := range sortedKeys(v) {
+			if meant, is := m.misspelt.meant[identity(v)][name]; is {
+				return &flaw{[]step{{name, true}},
+					"differs only in case from " + shorten(meant, 80) + ", and some readers take it for that field"}
+			}
 			if f := m.firstMisspelling(v[name]); f != nil {
 				return f.within(step{token: name})
 			}

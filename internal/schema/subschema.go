@@ -22,8 +22,7 @@ type subschema struct {
 	assumed  *member // its default
 	format   string  // only formatNamed knows whether it is checked
 	pattern  *pattern
-	family   *family // nil for those below, which have no fields
-	height   int     // of the subschemas that apply to the same value; negative while they are walked
+	height   int // of the subschemas that apply to the same value; negative while they are walked
 	// The library copies a value's names for it, since it or a subschema around it asks which are unevaluated.
 	isTracked bool
 	isTop     bool // its properties are event types
@@ -87,6 +86,17 @@ func (s *subschema) isNothing() bool { return s.resolved().kinds == 0 }
 // isClosed reports whether s admits no fields but its own properties.
 func (s *subschema) isClosed() bool {
 	return s.AdditionalProperties == false && s.PatternProperties == nil
+}
+
+// hasPatterns reports whether s or one of its parts has patternProperties. known remembers the answers.
+func (s *subschema) hasPatterns(known map[*subschema]bool) bool {
+	has, is := known[s]
+	if !is {
+		has = s.PatternProperties != nil ||
+			slices.ContainsFunc(s.edges, func(e edge) bool { return e.inPlace() && e.to.hasPatterns(known) })
+		known[s] = has
+	}
+	return has
 }
 
 // track sets isTracked in all that applies to the same value.

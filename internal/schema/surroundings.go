@@ -1,9 +1,6 @@
 package schema
 
-import (
-	"slices"
-	"strings"
-)
+import "slices"
 
 // surroundings are the old subschemas that apply to one value. A field that is new in one of them is no new field if
 // another has it.
@@ -75,7 +72,7 @@ func (x surroundings) ofField(name string) []*subschema {
 	return x.collect(func(s *subschema, e edge) bool {
 		switch e.keyword {
 		case "properties":
-			return strings.EqualFold(e.name, name) // see spelling.go
+			return e.name == name
 		case "patternProperties":
 			return x.matches(e.pattern, name)
 		case "additionalProperties", "unevaluatedProperties":
@@ -108,6 +105,6 @@ func (x surroundings) needs(name string) bool {
 			}
 		}
 		x.meter.charge(10 * len(s.Required))
-		return slices.ContainsFunc(s.Required, func(other string) bool { return strings.EqualFold(other, name) })
+		return slices.Contains(s.Required, name)
 	})
 }

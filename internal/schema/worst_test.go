@@ -99,7 +99,8 @@ func worstCases() []worstCase {
 			fields, "cost"},
 		{"patterns of fields", fileOf(`{"patternProperties":{` + numbered(`"^x%d":{"type":"null"}`, 500) + `}}`), fields, "cost"},
 		{"spellings of a field", withDefs(`"a":{"type":"object","properties":{"abcdefghijklmnop":` + self + `}}`),
-			"{" + spelt("abcdefghijklmnop", 40_000) + "}", "json"},
+			"{" + spelt("abcdefghijklmnop", 40_000) + "}", "cost"},
+		{"decimals", fileOf(`{"items":{"pattern":"^(?!^[-+.]*$)[+-]?0*\\d*\\.?\\d*$"}}`), filled(`"7.1e-99"`), "cost"},
 		{"long names to fold", many(`{"required":["a"]}`), `{"a":1,"` + strings.Repeat("ж", 300_000) + `":1}`, "cost"},
 		{"large enum", fileOf(`{"items":{"enum":[` + numbered("%d", 20_000) + `]}}`), "[" + repeated("19999", 100_000) + "]", ""},
 	}

@@ -124,6 +124,7 @@ func TestSchemaCommands(t *testing.T) {
 		quorate $FRESH schema put trial text.json; ! quorate $FRESH append t-b o Placed '{"total":4}'`,
 		"is unchanged", "2 schemas", "shop 0 warn", "schema trial")
 	sh.PasteSaying(`quorate $FRESH schema delete trial`, "schema shop takes over in t-b, t-c")
+	sh.PasteSaying(`quorate schema put gone v0.json --store other --plan`, "not compared with its earlier versions")
 	sh.PasteSaying(`quorate schema history gone | tr -s ' '; quorate schema get shop 0; ! quorate schema get shop 2`,
 		"gone 1 deleted", "gone 0 refuse", `"type": "integer"`, "has no version 2")
 }
