@@ -182,7 +182,12 @@ func widen(k kinds) kinds {
 func (c *comparison) part(p pair, at spot) {
 	p.old, p.next = p.old.resolved(), p.next.resolved()
 	if !p.exact && at.depth > 0 {
-		p.old, p.next = c.withPartsOf(withNullApart(p.old, p.next), p.next), c.withPartsOf(p.next, p.old)
+		// Only one side gets parts. If each became a part of itself, the same pair would come again.
+		if whole := c.withPartsOf(withNullApart(p.old, p.next), p.next); whole != p.old {
+			p.old = whole
+		} else {
+			p.next = c.withPartsOf(p.next, p.old)
+		}
 	}
 	p.old, p.next = c.asAlternative(p.old, p.next), c.asAlternative(p.next, p.old)
 	old, next := p.old, p.next

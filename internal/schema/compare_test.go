@@ -133,6 +133,8 @@ func TestCompare(t *testing.T) {
 	for _, c := range [][3]string{
 		{a, ab, ""},
 		{ab, a, "the type b is removed"},
+		{withDefs(`"a":{"type":"object","$ref":"#/$defs/b"},"b":{"type":"object"}`),
+			`{"properties":{"E":{"$ref":"#/$defs/b"}},"$defs":{"a":{"type":"object"},"b":{"type":"object","$ref":"#/$defs/a"}}}`, ""},
 		{`{"additionalProperties":{"type":"object"}}`, `{"additionalProperties":{"type":"object"},` + fileOf(circle)[1:], ""},
 		{`{"patternProperties":{"":` + ab + `},` + fileOf(`{"minProperties":0}`)[1:],
 			`{"patternProperties":{"":` + ab + `},` + fileOf(a)[1:], "E: /a gets further rules"},
