@@ -1,11 +1,14 @@
 package raftnode
 
 import (
+	"encoding/json"
 	"errors"
 	"io"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/hashicorp/raft"
@@ -223,6 +226,27 @@ func TestSnapshotCrashPoints(t *testing.T) {
 					index, m.restored(), m.all(), exists(dir, incomingPattern), r.index, r.restore, r.lines)
 			}
 		})
+	}
+}
+
+// A marker of 0.4.0 has no checksum. In any other, no flipped bit changes a value.
+func TestAMarkerHasAChecksum(t *testing.T) {
+	want := marker{Format: 1, Index: 24, Term: 2, Machine: 23, Configuration: configurationOf([]string{"a"}, nil)}
+	raw, _ := json.Marshal(&want)
+	old, sum, _ := strings.Cut(string(raw), `,"sum":`)
+	if sum != "979345704}" {
+		t.Errorf("the format has changed: %s", raw)
+	}
+	var got marker
+	if err := json.Unmarshal([]byte(old+"}"), &got); err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("without a checksum: %+v, %v", got, err)
+	}
+	for bit := range 8 * len(raw) {
+		raw[bit/8] ^= 1 << (bit % 8)
+		if json.Unmarshal(raw, &got) == nil && got.Format == 1 && !reflect.DeepEqual(got, want) {
+			t.Errorf("%s is accepted", raw)
+		}
+		raw[bit/8] ^= 1 << (bit % 8)
 	}
 }
 
