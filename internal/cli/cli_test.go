@@ -78,9 +78,9 @@ func TestThreeWaysToSayIt(t *testing.T) {
 	}
 }
 
-func TestACommentNeedsNoSpaceAfterAQuote(t *testing.T) {
+func TestAFileMayBeLooseYAML(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "q.yaml")
-	text := "\ufeff# für später\r\nname: \"n7\"#one\r\njoin: [a:1]#two\r\nzone: 'b'#three"
+	text := "\ufeff# für später\r\nname: \"n7\"#one\r\njoin: [a:1]#two\r\npassword: \"it\\'s\"\r\nzone: 'b'#three"
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}

@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/alecthomas/kong"
-	"go.yaml.in/yaml/v4"
+	"go.yaml.in/yaml/v3"
 
 	"github.com/quorate/quorate/internal/base/shell"
 )
@@ -37,22 +37,21 @@ type fileValue struct {
 	key, file string
 }
 
+// loadYAML uses version 3 of the library, because version 4 refuses files that released builds read, such as one with
+// \' between double quotes.
 func loadYAML(r io.Reader) (fileConfig, error) {
 	c := fileConfig{file: "the configuration file", values: map[string]yaml.Node{}, keys: map[string]string{}}
 	if f, ok := r.(*os.File); ok {
 		c.file = f.Name()
 	}
-	var text []byte
-	r, err := shell.OpenText(r)
-	if err == nil {
-		text, err = io.ReadAll(r)
+	var values map[string]yaml.Node
+	documents := yaml.NewDecoder(r)
+	err := documents.Decode(&values)
+	if err != nil && !errors.Is(err, io.EOF) { // an empty file is valid
+		return c, fmt.Errorf("%s is not YAML with a key a line: %w", c.file, err)
 	}
-	if err != nil {
-		return c, fmt.Errorf("%s: %w", c.file, err)
-	}
-	values, err := decodeYAML(string(text))
-	if err != nil {
-		return c, fmt.Errorf("%s %w", c.file, err)
+	if err == nil && !errors.Is(documents.Decode(new(any)), io.EOF) {
+		return c, fmt.Errorf("%s has a second document, after ---; put all keys into one", c.file)
 	}
 	for _, key := range slices.Sorted(maps.Keys(values)) {
 		name := strings.ReplaceAll(strings.ToLower(strings.TrimSpace(key)), "_", "-")
@@ -62,25 +61,6 @@ func loadYAML(r io.Reader) (fileConfig, error) {
 		c.values[name], c.keys[name] = values[key], key
 	}
 	return c, nil
-}
-
-// decodeYAML returns the keys of a file. It accepts a comment right after a quote or a bracket, which YAML forbids and
-// released builds accept.
-func decodeYAML(text string) (values map[string]yaml.Node, _ error) {
-	documents := yaml.NewDecoder(strings.NewReader(text))
-	err := documents.Decode(&values)
-	if wrong, is := errors.AsType[*yaml.LoadError](err); is && strings.Contains(wrong.Message, "comment without") {
-		if chars, at := []rune(text), wrong.Mark.Index; at < len(chars) && chars[at] == '#' {
-			return decodeYAML(string(slices.Insert(chars, at, ' ')))
-		}
-	}
-	if err != nil && !errors.Is(err, io.EOF) { // an empty file is valid
-		return nil, fmt.Errorf("is not YAML with a key a line: %w", err)
-	}
-	if err == nil && !errors.Is(documents.Decode(new(any)), io.EOF) {
-		return nil, errors.New("has a second document, after ---; put all keys into one")
-	}
-	return values, nil
 }
 
 // addVariables is a kong resolver that adds up the variables of a list that has several names. Only with a
