@@ -1,10 +1,11 @@
 package stores
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
-	"strings"
 
 	"github.com/quorate/quorate/internal/base/english"
 	"github.com/quorate/quorate/raftnode"
@@ -21,10 +22,9 @@ type Salvage struct {
 	Lacks error
 	// Marked says why the node has set the replica aside, if it has.
 	Marked string
+	// Differs is set if other replicas may have had other data, so that even sound events may be wrong.
+	Differs bool
 }
-
-// Differs reports whether a majority of the replicas had other data, so that even sound events may be wrong.
-func (s *Salvage) Differs() bool { return strings.Contains(s.Marked, replica.ErrDiffers.Error()) }
 
 // SalvageOnDisk opens a replica, even if its node has set it aside, and changes nothing. The error is fs.ErrNotExist if
 // the replica has no state file.
@@ -38,7 +38,7 @@ func SalvageOnDisk(dir string, log wal.Log, id wal.GroupID) (*Salvage, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Salvage{Salvage: state, Marked: found.Marked}
+	s := &Salvage{Salvage: state, Marked: found.Marked, Differs: hasDiffered(folder) || isDoubted(dir, id)}
 	if found.Broken != "" { // there may be a gap between the state and the log
 		s.Lacks = fmt.Errorf("its log was left out (%s)", found.Broken)
 		return s, nil
@@ -51,6 +51,15 @@ func SalvageOnDisk(dir string, log wal.Log, id wal.GroupID) (*Salvage, error) {
 		s.Lacks = fmt.Errorf("its log was not applied to the end (%w)", err)
 	case found.Joining:
 		s.Lacks = errors.New("it was still being copied to this node")
+	case state.MayBeHalfRestored():
+		s.Lacks = errors.New("damage hides whether a restore of it was finished")
 	}
 	return s, nil
+}
+
+// isDoubted reports whether a comparison has found that the replicas differ, without a majority.
+func isDoubted(dir string, id wal.GroupID) bool {
+	var found replica.Finding
+	raw, err := os.ReadFile(findingsIn(dir).path(id))
+	return !errors.Is(err, os.ErrNotExist) && (json.Unmarshal(raw, &found) != nil || found.Doubt)
 }

@@ -124,7 +124,10 @@ func (h scrubHost) Peers() []string {
 	return h.m.leaders.peers(replica.Spec{Members: []string{h.m.cfg.Node.ServerID()}})
 }
 
-func (h scrubHost) Differed(folder string) bool {
+func (h scrubHost) Differed(folder string) bool { return hasDiffered(folder) }
+
+// hasDiffered reports whether the replica may have been set aside because it differs from the others.
+func hasDiffered(folder string) bool {
 	why, err := os.ReadFile(filepath.Join(folder, replica.DamagedFile))
 	unknown := len(why) == 0 && !errors.Is(err, fs.ErrNotExist) // a power cut or a full disk can leave the file empty
 	return unknown || strings.Contains(string(why), replica.ErrDiffers.Error())

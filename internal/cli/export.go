@@ -123,7 +123,7 @@ func (c *exportCmd) unwritten(err error) error {
 func (c *exportCmd) cutOff(err error, n int, at client.Checkpoint) error {
 	flags := fmt.Sprintf("--after %d --incarnation %d", at.Position, at.Incarnation)
 	if c.Data != "" {
-		flags = fmt.Sprintf("--after %d --data %s", at.Position, c.Data)
+		flags = fmt.Sprintf("--after %d --data %s", at.Position, quoted(c.Data))
 	}
 	switch {
 	case n > 0 && errors.Is(err, client.ErrStoreRecreated):
@@ -131,7 +131,7 @@ func (c *exportCmd) cutOff(err error, n int, at client.Checkpoint) error {
 			english.Were(n, "event"))
 	case n > 0 && c.File != "-":
 		return remarkf(err, "%s written; resume with: quorate export %s %s >> %s",
-			english.Were(n, "event"), c.Store, flags, c.File)
+			english.Were(n, "event"), c.Store, flags, quoted(c.File))
 	case n > 0:
 		return remarkf(err, "%s written; resume with %s", english.Were(n, "event"), flags)
 	case c.File != "-":

@@ -24,7 +24,7 @@ func (c *exportCmd) fromDisk(e *env) (exported, error) {
 		return exported{}, err
 	}
 	defer disk.Close()
-	replica, others, err := disk.Salvage(c.Store)
+	replica, hasOthers, err := disk.Salvage(c.Store)
 	if err != nil {
 		return exported{}, err
 	}
@@ -32,19 +32,14 @@ func (c *exportCmd) fromDisk(e *env) (exported, error) {
 	if replica.Marked != "" {
 		fmt.Fprintf(e.stderr, "quorate: the node has set this replica aside: %s\n", shell.Cell(replica.Marked))
 	}
-	if len(others) > 0 {
-		fmt.Fprintf(e.stderr, "quorate: the replicas on %s may have events that this one lacks\n",
-			strings.Join(others, ", "))
+	if hasOthers {
+		fmt.Fprintln(e.stderr, "quorate: other nodes may have appends, deletes and erasures that this disk lacks")
 	}
 	skipper := damageSkipper{log: e.stderr}
 	done, err := c.write(e, skipper.skip(e.ctx, replica.Events(c.After, time.Now().UnixMicro())), 0)
-	if err != nil {
-		return done, err
-	}
 	var lacks []string
-	if replica.Differs() {
-		lacks = append(lacks, "the other replicas have different events, so these may be wrong, and you should "+
-			"export another disk")
+	if replica.Differs {
+		lacks = append(lacks, "other replicas have different events, so these may be wrong; compare their exports")
 	}
 	if skipper.skipped > 0 {
 		lacks = append(lacks, english.Count(skipper.skipped, "position")+" could not be read")
@@ -52,7 +47,9 @@ func (c *exportCmd) fromDisk(e *env) (exported, error) {
 	if replica.Lacks != nil {
 		lacks = append(lacks, replica.Lacks.Error()+", so the last appends, deletes and erasures may be missing")
 	}
-	if len(lacks) > 0 {
+	if len(lacks) > 0 && err != nil { // the command that resumes would not report the skipped positions
+		fmt.Fprintf(e.stderr, "quorate: the export of %s stays incomplete: %s\n", c.Store, strings.Join(lacks, "; "))
+	} else if len(lacks) > 0 {
 		err = fmt.Errorf("%s written, up to position %d, but the export of %s is incomplete: %s",
 			english.Were(done.Events, "event"), done.Position, c.Store, strings.Join(lacks, "; "))
 	}

@@ -48,6 +48,11 @@ func (s *Salvage) Restore(io.ReadCloser) error {
 // Unapplied returns how many entries with commands were not applied, and why the first one failed.
 func (s *Salvage) Unapplied() (entries int, why error) { return s.unapplied, s.failure }
 
+// MayBeHalfRestored reports whether damage hides if a restore of the store was finished.
+func (s *Salvage) MayBeHalfRestored() bool {
+	return errors.Is(s.f.read((*readTx).checkNotRestoring), ErrDamaged)
+}
+
 // Events returns the events after a position that a read at the time now (Unix microseconds) would return. For one that
 // cannot be read, it yields the position with ErrDamaged, and continues. Any other error is the last.
 func (s *Salvage) Events(after uint64, now int64) iter.Seq2[api.Event, error] {

@@ -5,48 +5,47 @@ import (
 	"fmt"
 	"io/fs"
 	"slices"
-	"strings"
 
 	"github.com/quorate/quorate/raftnode/wal"
 	"github.com/quorate/quorate/stores"
 )
 
-// Salvage opens this disk's replica of a store, however damaged, and changes nothing. It also returns the other nodes
-// that have a replica. The caller closes the result.
-func (d *Disk) Salvage(name string) (_ *stores.Salvage, others []string, _ error) {
+// Salvage opens this disk's replica of a store, however damaged, and changes nothing. It also reports whether the
+// cluster has other nodes, which may have continued without this one. The caller closes the result.
+func (d *Disk) Salvage(name string) (_ *stores.Salvage, hasOthers bool, _ error) {
 	log, err := d.openLog(true)
 	if err != nil {
-		return nil, nil, err
+		return nil, false, err
 	}
 	defer log.Close() // it is only read
-	store, err := d.storeNamed(log, name)
+	config, err := d.surveyReplica(log, configGroup)
 	if err != nil {
-		return nil, nil, err
+		return nil, false, err
 	}
-	others = Names(slices.DeleteFunc(store.Members, func(id string) bool { return id == d.ServerID() }))
+	store, err := d.storeNamed(log, &config, name)
+	if err != nil {
+		return nil, false, err
+	}
+	hasOthers = len(config.Voters)+len(config.Learners) != 1
 	s, err := stores.SalvageOnDisk(d.identity.Dir(), log, store.Group)
 	if errors.Is(err, fs.ErrNotExist) {
 		err = fmt.Errorf("%s has no state file of store %s", d.identity.Dir(), name)
 	}
-	if err != nil && len(others) > 0 {
-		err = fmt.Errorf("%w; try the disk of %s", err, strings.Join(others, " or "))
+	if err != nil && hasOthers {
+		err = fmt.Errorf("%w; try the disks of the other nodes", err)
 	} else if err != nil {
 		err = fmt.Errorf("%w; quorate recover shows whether the log can rebuild the store", err)
 	}
-	return s, others, err
+	return s, hasOthers, err
 }
 
 // IsDamage reports whether an error of a salvage concerns one damaged event, so that the others can still be read.
 func IsDamage(err error) bool { return stores.IsDamage(err) }
 
 // storeNamed looks a store up in this disk's replica of the config store.
-func (d *Disk) storeNamed(log wal.Log, name string) (Store, error) {
-	config, err := d.surveyReplica(log, configGroup)
-	if err != nil {
-		return Store{}, err
-	}
+func (d *Disk) storeNamed(log wal.Log, config *Replica, name string) (Store, error) {
 	var s Survey
-	d.surveyConfig(log, &s, &config)
+	d.surveyConfig(log, &s, config)
 	if i := slices.IndexFunc(s.Stores, func(s Store) bool { return s.Name == name }); i >= 0 {
 		return s.Stores[i], nil
 	}

@@ -74,8 +74,8 @@ func TestAClosedStoreIsExportedFromItsDisk(t *testing.T) {
 	})
 }
 
-// The export of a sound replica is that of the cluster, and names the nodes that may have more. That of a replica that
-// differs fails.
+// The export of a sound replica is that of the cluster, with a warning that others may have more. That of a replica
+// that differs fails.
 func TestASoundStoreIsExportedFromItsDisk(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 3))
@@ -86,9 +86,14 @@ func TestASoundStoreIsExportedFromItsDisk(t *testing.T) {
 			n.Kill()
 		}
 		got, stderr, code := s.Run(t, "", "export", "orders", "--data", s.Nodes[1].Data)
-		if code != 0 || got != want || got == "" || !strings.Contains(stderr, "the replicas on n1 may have") {
+		if code != 0 || got != want || got == "" || !strings.Contains(stderr, "other nodes may have") {
 			t.Errorf("exit code %d, %s%swant %s", code, stderr, got, want)
 		}
+		group := filepath.Base(filepath.Dir(files.path(s.Nodes[0])))
+		finding := filepath.Join(s.Nodes[0].Data, "findings", group+".json")
+		s.Must(nil, os.MkdirAll(filepath.Dir(finding), 0o700))
+		s.Must(nil, os.WriteFile(finding, []byte(`{"doubt":true}`), 0o600))
+		s.exportFails([]string{"orders", "--data", s.Nodes[0].Data}, "may be wrong")
 		mark := filepath.Join(filepath.Dir(files.path(s.Nodes[1])), replica.DamagedFile)
 		if err := os.WriteFile(mark, []byte(replica.ErrDiffers.Error()+" in position 1"), 0o600); err != nil {
 			t.Fatal(err)
