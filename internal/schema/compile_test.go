@@ -121,6 +121,7 @@ func TestWarningsOfRulesThatValuesAvoid(t *testing.T) {
 		{field(`{"type":"string","pattern":"[0-9a-f]{32}"}`), "only a part of the string"},
 		{field(`{"type":"string","pattern":"^[^<>]*$"}`), ""},
 		{field(`{"type":["integer","string"],"minimum":1}`), "avoids them"},
+		{field(`{"type":["number","string"],"maximum":0.12345678901234567891}`), "avoids them"},
 		{field(`{"type":["array","string"],"minLength":1}`), "add minItems"},
 		{field(`{"type":"array","contains":{"required":["a"]}}`), `contains has no "type"`},
 		{field(`{"type":"array","prefixItems":[{}]}`), "checks only the first item"},
@@ -254,6 +255,8 @@ func TestAMergeThatLosesFieldsWarns(t *testing.T) {
 		"{total: {}}":              `line 5: properties replaces what << brings, so id is lost; list both under allOf`,
 		"{id: {title: Id}}":        "line 5: id replaces what << brings, so type is lost; list both under allOf",
 		"{<<: *fields, total: {}}": "",
+		"{id: {title: Id}}\nF: {<<: {a: {b: 1, b: 2}}, a: {}}": "line 5: id replaces what << brings, so type is lost; " +
+			`list both under allOfline 6: what << brings was not compared: line 6: "b" is given twice`,
 	} {
 		if _, got, err := FromText([]byte(base+own), true); err != nil || strings.Join(got, "") != want {
 			t.Errorf("%s: %q, %v", own, got, err)

@@ -28,9 +28,10 @@ func (l *lint) values(f *File) {
 
 // site is a value of an event.
 type site struct {
-	all   []*subschema // what applies to it
-	depth int          // 1 for an event's data
-	under string       // if or not, within the subschema of that keyword
+	all      []*subschema // what applies to it
+	admitted kinds        // by all of them
+	depth    int          // 1 for an event's data
+	under    string       // if or not, within the subschema of that keyword
 }
 
 // partsOf returns the subschemas, and those that they always apply to the same value.
@@ -57,7 +58,7 @@ func (v valueLint) visit(own []*subschema, at site) {
 	if v.seen[string(key)] || at.depth > maxFileDepth {
 		return
 	}
-	v.seen[string(key)] = true
+	v.seen[string(key)], at.admitted = true, v.kinds.ofAll(at.all)
 	for _, s := range parts {
 		if warning := v.mistakeIn(s, at); warning != "" && !v.warned[s] {
 			v.warned[s] = true
@@ -73,7 +74,7 @@ func (v valueLint) visit(own []*subschema, at site) {
 		} else if p.keyword == "propertyNames" {
 			beside = []*subschema{anyName}
 		}
-		v.visit(inner[p], site{v.partsOf(beside), at.depth + 1, at.under})
+		v.visit(inner[p], site{all: v.partsOf(beside), depth: at.depth + 1, under: at.under})
 	}
 	for _, s := range parts {
 		for _, e := range s.under("anyOf", "oneOf", "then", "else", "dependentSchemas", "if", "not") {
@@ -111,37 +112,68 @@ func membersOf(all []*subschema) (order []slot, members map[slot][]*subschema) {
 // mistakeIn returns the first warning about s, or "".
 func (v valueLint) mistakeIn(s *subschema, at site) string {
 	v.meter.charge(2 * workPerField * len(at.all) * (1 + len(s.edges)/8))
-	admitted, meant := v.kinds.ofAll(at.all), kinds(0)
+	for _, find := range []func(*subschema, site) string{
+		v.ignoredIn, v.impossibleIn, v.avoidableIn, v.refusedIn, v.misspeltIn,
+	} {
+		if warning := find(s, at); warning != "" {
+			return warning
+		}
+	}
+	return ""
+}
+
+// ignoredIn warns of a keyword for a JSON type that the value cannot have.
+func (v valueLint) ignoredIn(s *subschema, at site) string {
 	for _, keyword := range s.asserts {
-		k := appliesTo[keyword]
-		if meant |= k; k != 0 && admitted != 0 && admitted&k == 0 {
+		if k := appliesTo[keyword]; k != 0 && at.admitted != 0 && at.admitted&k == 0 {
 			return fmt.Sprintf("has %s, which is ignored unless the value is %s", keyword, k)
 		}
 	}
-	has := func(is func(*subschema) bool) bool { return slices.ContainsFunc(at.all, is) }
-	switch {
-	case at.under == "if" && s.values != nil && has(func(o *subschema) bool {
+	return ""
+}
+
+// impossibleIn warns of a condition that never holds.
+func (v valueLint) impossibleIn(s *subschema, at site) string {
+	if at.under == "if" && s.values != nil && slices.ContainsFunc(at.all, func(o *subschema) bool {
 		return o.kinds != 0 && (o.kinds&s.kinds == 0 || o.values != nil && !v.overlap(s.values, o.values))
-	}):
+	}) {
 		return fmt.Sprintf("asks for %s, which that value can never be", s.values)
+	}
+	return ""
+}
+
+// avoidableIn warns of rules that a value avoids by its JSON type, or by the names of its keys.
+func (v valueLint) avoidableIn(s *subschema, at site) string {
+	var meant kinds
+	for _, keyword := range s.asserts {
+		meant |= appliesTo[keyword]
+	}
+	switch isUntyped := at.admitted == anyKind; {
 	case at.under != "":
-		return v.misspeltIn(s, at)
-	case meant != 0 && admitted == anyKind && at.depth == 1:
+	case meant != 0 && isUntyped && at.depth == 1:
 		return fmt.Sprintf(`has no "type": %q, so data of any other type fits, and so does an event without data`,
 			meant.list(false))
-	case meant != 0 && admitted == anyKind && at.depth > 1:
+	case meant != 0 && isUntyped && at.depth > 1:
 		return fmt.Sprintf(`has no "type": %q, so any value of another type fits, including null`, meant.list(false))
-	case s.PatternProperties != nil && !has(namesOrLimitsFields) &&
+	case s.PatternProperties != nil && !slices.ContainsFunc(at.all, namesOrLimitsFields) &&
 		!slices.ContainsFunc(s.under("patternProperties"), v.matchesAnyName):
 		return `does not check a key that its patternProperties miss, nor that key's value; ` +
 			`add "additionalProperties": false`
 	case hasUnboundedText(s):
 		return `has bounds for a number, but a text such as "-5" avoids them; if that is wrong, allow only one type`
-	case admitted != anyKind && cmp.Or(s.MinLength, s.MaxLength) != nil &&
-		(admitted&kindArray != 0 && cmp.Or(s.MinItems, s.MaxItems) == nil ||
-			admitted&kindObject != 0 && cmp.Or(s.MinProperties, s.MaxProperties) == nil):
+	case !isUntyped && cmp.Or(s.MinLength, s.MaxLength) != nil &&
+		(at.admitted&kindArray != 0 && cmp.Or(s.MinItems, s.MaxItems) == nil ||
+			at.admitted&kindObject != 0 && cmp.Or(s.MinProperties, s.MaxProperties) == nil):
 		return "limits the length of a string, but not of the array or object that it also allows; " +
 			"add minItems or minProperties, or their maximums"
+	}
+	return ""
+}
+
+// refusedIn warns of a property that another part of the same object refuses.
+func (v valueLint) refusedIn(s *subschema, at site) string {
+	if at.under != "" {
+		return ""
 	}
 	for _, closed := range at.all {
 		for _, e := range s.under("properties") {
@@ -151,7 +183,7 @@ func (v valueLint) mistakeIn(s *subschema, at site) string {
 			}
 		}
 	}
-	return v.misspeltIn(s, at)
+	return ""
 }
 
 func namesOrLimitsFields(s *subschema) bool {
@@ -195,7 +227,8 @@ func hasUnboundedText(s *subschema) bool {
 	isBounded := func(s *subschema) bool {
 		bounds := []*big.Rat{s.Minimum, s.Maximum, s.ExclusiveMinimum, s.ExclusiveMaximum, s.MultipleOf}
 		return s.kinds&kindInteger != 0 && slices.ContainsFunc(bounds, func(b *big.Rat) bool {
-			return b != nil && b.Num().BitLen() < 53 // Zod bounds every integer by what JavaScript can hold
+			// Zod bounds every integer by what JavaScript can hold.
+			return b != nil && b.Num().BitLen()-b.Denom().BitLen() < 52
 		})
 	}
 	bounded, text := false, false

@@ -2,7 +2,6 @@ package schema
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -45,15 +44,17 @@ func FromText(text []byte, isYAML bool) (_ json.RawMessage, warnings []string, _
 		return nil, nil, fmt.Errorf("it has %d YAML documents; put all event types into one", len(docs))
 	}
 	var c converter
-	err := c.write(docs[0], 0)
-	return c.out, c.warnings, err
+	if err := c.write(docs[0], 0); err != nil {
+		return nil, nil, err
+	}
+	return c.out, lintMerges(c.replaced), nil
 }
 
 // converter writes YAML as JSON.
 type converter struct {
 	out      []byte
 	merged   int // fields that << has been asked for
-	warnings []string
+	replaced []replacement
 }
 
 var errExpands = fmt.Errorf("it has more than %d KiB as JSON, or more than %d levels",
@@ -133,48 +134,11 @@ func (c *converter) fieldsOf(n *yaml.Node, depth int) (fields []*yaml.Node, _ er
 			if c.merged++; has[name] == nil {
 				has[name], fields = pair[1], append(fields, pair...)
 			} else {
-				c.noteReplaced(name, has[name], pair[1], depth+1)
+				c.replaced = append(c.replaced, replacement{name, has[name], pair[1]})
 			}
 		}
 	}
 	return fields, nil
-}
-
-// noteReplaced warns if a field's own value lacks a part of the merged one, which it replaces.
-func (c *converter) noteReplaced(field string, own, merged *yaml.Node, depth int) {
-	kept, theirs := c.partsOf(field, own, depth), c.partsOf(field, merged, depth)
-	for _, name := range sortedKeys(theirs) {
-		if kept[name] != nil {
-			c.noteReplaced(name, kept[name], theirs[name], depth+1)
-		} else if len(c.warnings) < maxWarnings && !slices.Contains(describing, name) {
-			warning := fmt.Sprintf("line %d: %.40s replaces what << brings, so %.40s is lost; list both under allOf",
-				own.Line, field, name)
-			if !slices.Contains(c.warnings, warning) {
-				c.warnings = append(c.warnings, warning)
-			}
-			return
-		}
-	}
-}
-
-// partsOf returns the fields of a mapping, or the items of a list whose rules add up, by their names.
-func (c *converter) partsOf(field string, n *yaml.Node, depth int) map[string]*yaml.Node {
-	parts := map[string]*yaml.Node{}
-	if n.Kind == yaml.AliasNode {
-		n = n.Alias
-	}
-	if n.Kind == yaml.MappingNode {
-		fields, _ := c.fieldsOf(n, depth) // writing it gives the error
-		for pair := range slices.Chunk(fields, 2) {
-			parts[pair[0].Value] = pair[1]
-		}
-	} else if c.merged += len(n.Content); (field == "required" || field == "allOf") && c.merged <= api.MaxSchemaBytes {
-		for _, item := range n.Content {
-			item = cmp.Or(item.Alias, item)
-			parts[cmp.Or(item.Value, fmt.Sprint("the schema in line ", item.Line))] = new(yaml.Node)
-		}
-	}
-	return parts
 }
 
 var yamlVersion = regexp.MustCompile(`(?m)^%YAML 1\.2`)
