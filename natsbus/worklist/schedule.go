@@ -121,12 +121,16 @@ func (s *schedule) first(now time.Time, n lane, except map[string]bool, most int
 
 // next returns when the first store that take could return is due, and whether there is one.
 func (s *schedule) next(n lane, except map[string]bool) (at time.Time, found bool) {
+	var first *store
 	for l := range n {
-		if st := s.head(l, except); st != nil && (!found || s.began.Add(st.at).Before(at)) {
-			at, found = s.began.Add(st.at), true
+		if st := s.head(l, except); st != nil && (first == nil || st.at < first.at) {
+			first = st
 		}
 	}
-	return at, found
+	if first == nil {
+		return time.Time{}, false
+	}
+	return s.began.Add(first.at), true
 }
 
 // due counts the stores that are due, up to most.
