@@ -48,7 +48,7 @@ func OpenIdentity(dir, name string, now time.Time) (*Identity, error) {
 	if err := os.MkdirAll(dir, 0o750); err != nil {
 		return nil, fmt.Errorf("data directory: %w", err)
 	}
-	lock, err := lockDir(dir)
+	lock, err := lockDir(dir, os.O_CREATE|os.O_RDWR)
 	if err != nil {
 		return nil, err
 	}
@@ -99,8 +99,8 @@ func ServerName(serverID string) string {
 }
 
 // lockDir takes an flock, which the kernel gives back when the process ends, however it ends.
-func lockDir(dir string) (*os.File, error) {
-	f, err := os.OpenFile(filepath.Join(dir, lockFile), os.O_CREATE|os.O_RDWR, 0o640)
+func lockDir(dir string, flag int) (*os.File, error) {
+	f, err := os.OpenFile(filepath.Join(dir, lockFile), flag, 0o640)
 	if err != nil {
 		return nil, fmt.Errorf("data directory lock: %w", err)
 	}

@@ -8,7 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"time"
+	"syscall"
 
 	"github.com/hashicorp/raft"
 
@@ -20,7 +20,7 @@ import (
 // package recovery decides when and how.
 
 // OpenStopped locks the data directory of a node that does not run, and reads its identity. It
-// refuses a directory without one.
+// refuses a directory without one. The directory may be read-only, as after an error of its disk.
 func OpenStopped(dir string) (*Identity, error) {
 	id, err := readIdentity(dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -30,7 +30,15 @@ func OpenStopped(dir string) (*Identity, error) {
 	if err != nil {
 		return nil, err
 	}
-	return OpenIdentity(dir, id.Name, time.Now())
+	id.dir = dir
+	id.lock, err = lockDir(dir, os.O_CREATE|os.O_RDWR) // NFS locks only a file that is open for writing
+	if errors.Is(err, syscall.EROFS) || errors.Is(err, fs.ErrPermission) {
+		id.lock, err = lockDir(dir, os.O_RDONLY)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return id, nil
 }
 
 // EntryID names an entry of a group's log.

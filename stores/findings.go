@@ -45,14 +45,22 @@ func loadFindings(data string, log *slog.Logger) *findings {
 		if id.UnmarshalText([]byte(strings.TrimSuffix(file.Name(), ".json"))) != nil {
 			continue
 		}
-		var found replica.Finding
-		raw, err := os.ReadFile(f.path(id))
-		if err != nil || json.Unmarshal(raw, &found) != nil || found == (replica.Finding{}) {
+		found, err := f.read(id)
+		if err != nil {
 			found = replica.Finding{Damage: true}
 		}
 		f.all[id] = found
 	}
 	return f
+}
+
+// read returns what a replica's file says. The error is fs.ErrNotExist if there is no evidence against the replica.
+func (f *findings) read(id wal.GroupID) (found replica.Finding, _ error) {
+	raw, err := os.ReadFile(f.path(id))
+	if err == nil && (json.Unmarshal(raw, &found) != nil || found == (replica.Finding{})) {
+		err = errors.New("the finding is damaged")
+	}
+	return found, err
 }
 
 func (f *findings) path(id wal.GroupID) string { return filepath.Join(f.dir, id.String()+".json") }

@@ -1,10 +1,9 @@
 package stores
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
+	"io/fs"
 	"path/filepath"
 
 	"github.com/quorate/quorate/internal/base/english"
@@ -57,9 +56,8 @@ func SalvageOnDisk(dir string, log wal.Log, id wal.GroupID) (*Salvage, error) {
 	return s, nil
 }
 
-// isDoubted reports whether a comparison has found that the replicas differ, without a majority.
+// isDoubted reports whether a comparison may have found that the replicas differ, without a majority.
 func isDoubted(dir string, id wal.GroupID) bool {
-	var found replica.Finding
-	raw, err := os.ReadFile(findingsIn(dir).path(id))
-	return !errors.Is(err, os.ErrNotExist) && (json.Unmarshal(raw, &found) != nil || found.Doubt)
+	found, err := findingsIn(dir).read(id)
+	return found.Doubt || err != nil && !errors.Is(err, fs.ErrNotExist)
 }

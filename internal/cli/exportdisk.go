@@ -24,16 +24,13 @@ func (c *exportCmd) fromDisk(e *env) (exported, error) {
 		return exported{}, err
 	}
 	defer disk.Close()
-	replica, hasOthers, err := disk.Salvage(c.Store)
+	replica, warnings, err := disk.Salvage(c.Store)
 	if err != nil {
 		return exported{}, err
 	}
 	defer replica.Close()
-	if replica.Marked != "" {
-		fmt.Fprintf(e.stderr, "quorate: the node has set this replica aside: %s\n", shell.Cell(replica.Marked))
-	}
-	if hasOthers {
-		fmt.Fprintln(e.stderr, "quorate: other nodes may have appends, deletes and erasures that this disk lacks")
+	for _, warning := range warnings {
+		fmt.Fprintln(e.stderr, "quorate:", shell.Cell(warning))
 	}
 	skipper := damageSkipper{log: e.stderr}
 	done, err := c.write(e, skipper.skip(e.ctx, replica.Events(c.After, time.Now().UnixMicro())), 0)

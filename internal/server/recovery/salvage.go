@@ -10,33 +10,43 @@ import (
 	"github.com/quorate/quorate/stores"
 )
 
-// Salvage opens this disk's replica of a store, however damaged, and changes nothing. It also reports whether the
-// cluster has other nodes, which may have continued without this one. The caller closes the result.
-func (d *Disk) Salvage(name string) (_ *stores.Salvage, hasOthers bool, _ error) {
+// Salvage opens this disk's replica of a store, however damaged, and changes nothing. The warnings say what this
+// disk cannot prove. The caller closes the result.
+func (d *Disk) Salvage(name string) (_ *stores.Salvage, warnings []string, _ error) {
 	log, err := d.openLog(true)
 	if err != nil {
-		return nil, false, err
+		return nil, nil, err
 	}
 	defer log.Close() // it is only read
 	config, err := d.surveyReplica(log, configGroup)
 	if err != nil {
-		return nil, false, err
+		return nil, nil, err
 	}
 	store, err := d.storeNamed(log, &config, name)
 	if err != nil {
-		return nil, false, err
+		return nil, nil, err
 	}
-	hasOthers = len(config.Voters)+len(config.Learners) != 1
+	hasOthers := len(config.Voters)+len(config.Learners) != 1
 	s, err := stores.SalvageOnDisk(d.identity.Dir(), log, store.Group)
 	if errors.Is(err, fs.ErrNotExist) {
 		err = fmt.Errorf("%s has no state file of store %s", d.identity.Dir(), name)
 	}
 	if err != nil && hasOthers {
-		err = fmt.Errorf("%w; try the disks of the other nodes", err)
+		return nil, nil, fmt.Errorf("%w; try the disks of the other nodes", err)
 	} else if err != nil {
-		err = fmt.Errorf("%w; quorate recover shows whether the log can rebuild the store", err)
+		return nil, nil, fmt.Errorf("%w; quorate recover shows whether the log can rebuild the store", err)
 	}
-	return s, hasOthers, err
+	if s.Marked != "" {
+		warnings = append(warnings, "the node has set this replica aside: "+s.Marked)
+	}
+	if hasOthers {
+		warnings = append(warnings, "other nodes may have appends, deletes and erasures that this disk lacks")
+	}
+	if !log.WasClosed() {
+		warnings = append(warnings, "the node did not stop cleanly, so if the last writes in its log are damaged, "+
+			"they count as unfinished and are left out")
+	}
+	return s, warnings, nil
 }
 
 // IsDamage reports whether an error of a salvage concerns one damaged event, so that the others can still be read.

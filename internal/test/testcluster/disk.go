@@ -54,7 +54,7 @@ func NewDiskOf(t testing.TB, size int64) *Disk {
 	if out, err := output("mkfs.ext4 -q -F -m 0 -E lazy_itable_init=0,lazy_journal_init=0 " + d.image); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
-	if err := d.mount(); err != nil {
+	if err := d.mount("rw"); err != nil {
 		t.Skipf("NOT RUN: no file system can be mounted here: %v", err)
 	}
 	return d
@@ -74,10 +74,10 @@ var mounting sync.Mutex
 
 // mount mounts the disk so that the file system writes nothing back on its own for five minutes. Only synced
 // data then survives a cut.
-func (d *Disk) mount() error {
+func (d *Disk) mount(mode string) error {
 	mounting.Lock()
 	defer mounting.Unlock()
-	out, err := output(fmt.Sprintf("mount -o loop,commit=300 %s %s", d.image, d.Dir))
+	out, err := output(fmt.Sprintf("mount -o loop,commit=300,%s %s %s", mode, d.image, d.Dir))
 	if err != nil {
 		return fmt.Errorf("%w: %s", err, out)
 	}
@@ -131,7 +131,16 @@ func (d *Disk) Cut() error {
 func (d *Disk) Restore() {
 	d.t.Helper()
 	d.unmount()
-	if err := d.mount(); err != nil {
+	if err := d.mount("rw"); err != nil {
+		d.t.Fatal(err)
+	}
+}
+
+// MakeReadOnly mounts the disk read-only. The processes that wrote to it must have exited.
+func (d *Disk) MakeReadOnly() {
+	d.t.Helper()
+	d.unmount()
+	if err := d.mount("ro"); err != nil {
 		d.t.Fatal(err)
 	}
 }

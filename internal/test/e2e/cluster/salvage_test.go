@@ -53,7 +53,10 @@ func TestAClosedStoreIsExportedFromItsDisk(t *testing.T) {
 		s.exportFails(args, "in use")
 		n1.Kill()
 
-		says := []string{"skipped position 2: damaged", "2 events were written, up to position 5", "not be applied"}
+		says := []string{
+			"skipped position 2: damaged", "2 events were written, up to position 5", "not be applied",
+			"did not stop cleanly",
+		}
 		if got := s.exportFails(args, says...); got != want {
 			t.Fatalf("the export has\n%swant\n%s", got, want)
 		}
@@ -100,4 +103,22 @@ func TestASoundStoreIsExportedFromItsDisk(t *testing.T) {
 		}
 		s.exportFails([]string{"orders", "--data", s.Nodes[1].Data}, "aside: damaged", "position 1", "may be wrong")
 	})
+}
+
+// Linux makes a file system read-only after an error of its disk.
+func TestAStoreIsExportedFromAReadOnlyDisk(t *testing.T) {
+	t.Parallel()
+	disk := testcluster.NewDisk(t)
+	cl := testcluster.NewAt(t, []testcluster.Place{{Data: filepath.Join(disk.Dir, "data")}})
+	cl.StartAll()
+	s := newSleepers(t, cl)
+	s.Create("orders", api.StoreOptions{})
+	s.Write("orders")
+	want := s.command("export", "orders")
+	s.Nodes[0].Stop()
+	disk.MakeReadOnly()
+	got, stderr, code := s.Run(t, "", "export", "orders", "--data", s.Nodes[0].Data)
+	if code != 0 || got != want || got == "" || strings.Contains(stderr, "cleanly") {
+		t.Errorf("exit code %d, %s%swant %s", code, stderr, got, want)
+	}
 }
