@@ -197,7 +197,7 @@ func TestChange(t *testing.T) {
 }
 
 func TestTheLargestFilesCanBeCompared(t *testing.T) {
-	for name, n := range map[string]int{"models": 340, "fields": 3000} {
+	for name, n := range map[string]int{"models": 240, "fields": 3000} {
 		old, next := mustCompile(t, worstFiles()[name](n)), mustCompile(t, worstFiles()[name](n+1))
 		if breaks := Compare(old, next); breaks != nil {
 			t.Errorf("%s: %q", name, breaks)

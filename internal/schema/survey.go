@@ -59,7 +59,7 @@ func surveyOf(doc value) (*survey, error) {
 			s.work += 100*n + 500*resources + s.workOfTarget(ref)
 		}
 	}
-	s.work += 3*n*n/2 + 20*n*resources // it searches lists of both
+	s.work += 6*n*n + 20*n*resources // it searches lists of both
 	if s.work > maxCompileWork {
 		return nil, fmt.Errorf("it is too complex to compile quickly, with %s; "+
 			"put what is repeated into $defs, and refer to it with $ref", english.GroupedCount(s.schemas, "subschema"))

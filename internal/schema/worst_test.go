@@ -3,6 +3,7 @@ package schema
 import (
 	"fmt"
 	"runtime"
+	"sort"
 	"strings"
 	"testing"
 
@@ -165,26 +166,25 @@ func worstFiles() map[string]func(n int) string {
 	}
 }
 
-// largest returns the largest file of a kind that compiles, to within a quarter.
-func largest(t testing.TB, file func(int) string) (n int) {
-	for next := 1; next < 1<<20; next += 1 + next/4 {
-		if _, err := Compile([]byte(file(next))); err != nil {
-			if text := err.Description; !strings.Contains(text, "too complex") &&
-				!strings.Contains(text, "too large") &&
-				!err.Is(api.ErrTooLarge) {
-				t.Fatal(err)
-			}
-			return n
+// largest returns the largest file of a kind that compiles.
+func largest(t testing.TB, file func(int) string) int {
+	const most = 1 << 16
+	n := sort.Search(most, func(n int) bool {
+		_, err := Compile([]byte(file(n + 1)))
+		if err != nil && !strings.Contains(err.Description, " too ") && !err.Is(api.ErrTooLarge) {
+			t.Fatal(err)
 		}
-		n = next
+		return err != nil
+	})
+	if n == most {
+		t.Fatal("there is no limit")
 	}
-	t.Fatal("there is no limit")
-	return 0
+	return n
 }
 
 func TestFilesHaveLimits(t *testing.T) {
 	files := worstFiles()
-	mustCompile(t, files["models"](300))
+	mustCompile(t, files["models"](240))
 	for name, n := range map[string]int{
 		"fields": 8000, "models": 600, "ids": 3000, "long ids": 500, "hidden definitions": 1500, "deep": 5000,
 		"long names": 200,
