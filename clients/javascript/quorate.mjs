@@ -300,6 +300,8 @@ function withIds(events) {
 let idsMade = 0;
 
 function randomId() {
+  // This is the fastest way in Node. Browsers have it only on secure pages.
+  if (globalThis.crypto?.randomUUID) return globalThis.crypto.randomUUID().replaceAll("-", "");
   const words = globalThis.crypto?.getRandomValues(new Uint32Array(4))
     // Node 18 has no global crypto, and a program may have seeded Math.random.
     ?? Uint32Array.of(Math.random() * 2 ** 32, Math.random() * 2 ** 32, performance.timeOrigin * 1e3, idsMade++);
