@@ -75,12 +75,8 @@ func (c *Checker) checkAs(f *File, typ string, data []byte, isBinary bool) (v *V
 		m.visit += workPerLevel*d.deepest + d.longest/4
 	}
 	err := m.root.Validate(object{typ: decoded})
-	if m.misspelt.meant != nil {
-		m.misspelt.clearing = true
-		m.root.Validate(object{typ: decoded}) // its verdict is the same
-		if flaw := m.firstMisspelling(decoded); flaw != nil {
-			return f.violation(flaw.steps(), ruleJSON, flaw.message)
-		}
+	if flaw := m.unexcused(typ, decoded); flaw != nil {
+		return f.violation(flaw.steps(), ruleJSON, flaw.message)
 	}
 	if err != nil {
 		return m.explain(f, err, decoded)

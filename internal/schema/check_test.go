@@ -107,6 +107,16 @@ func TestViolations(t *testing.T) {
 		{`{"anyOf":[{"required":["name"]},{"additionalProperties":{"type":"integer"}}]}`, `{"Name":1}`, ""},
 		{`{"oneOf":[{"properties":{"k":{"const":1},"id":{}}},{"properties":{"k":{"const":2},"ID":{}}}]}`, `{"k":1,"ID":1}`,
 			"json: /ID differs only in case from id" + someReaders},
+		{`{"anyOf":[{"additionalProperties":{"type":"string"}},{"properties":{"total":{}}}]}`, `{"total":1,"Total":-5}`,
+			"json: /Total differs only in case from total" + someReaders},
+		{`{"anyOf":[{"properties":{"total":{}}},{"additionalProperties":{"type":"integer"}}]}`, `{"Total":1}`, ""},
+		{`{"anyOf":[{"required":["b"],"properties":{"h":{"required":["accept"]}}},{}]}`, `{"h":{"Accept":1}}`, ""},
+		{`{"oneOf":[{"properties":{"d":{"required":["n"]}}},
+			{"properties":{"k":{"type":"string"},"d":{"additionalProperties":{"type":"string"}}}}]}`,
+			`{"k":1,"d":{"n":1,"N":2}}`, "json: /d/N differs only in case from n" + someReaders},
+		{`{"properties":{"n":{}},"if":{"additionalProperties":{"type":"string"}},"then":{}}`, `{"N":1}`,
+			"json: /N differs only in case from n" + someReaders},
+		{`{"properties":{"total":{}},"unevaluatedProperties":{"type":"string"}}`, `{"Total":""}`, ""},
 		{`{"dependentRequired":{"card":["cvc"]}}`, `{"Card":1}`, "json: /Card differs only in case from card" + someReaders},
 		{`{"allOf":[{"properties":{"id":{}}},{"properties":{"ID":{}}}]}`, `{"id":1,"ID":2}`, ""},
 		{`{"properties":{"name":{}},"additionalProperties":{"type":"integer"}}`, `{"name":"","Name":2}`, ""},
@@ -254,6 +264,34 @@ func TestTaggedAlternativesAreNotTriedInDepth(t *testing.T) {
 	}
 	if got := verdict(f, "E", nested(`7`)); !strings.HasPrefix(got, "type: /content/0/content/0/") {
 		t.Error(got)
+	}
+}
+
+func TestAnInheritedTagRulesAnAlternativeOut(t *testing.T) {
+	f := mustCompile(t, withDefs(`"base":{"type":"object"},"a":{"oneOf":[`+numbered(`{"allOf":[{"$ref":"#/$defs/base"},
+		{"properties":{"type":{"const":"n%d"},"content":{"$ref":"#/$defs/a"}}}]}`, 3)+`]}`))
+	if got := verdict(f, "E", strings.Repeat(`{"type":"n1","content":`, 40)+`{"type":"n0"}`+strings.Repeat("}", 40)); got != "" {
+		t.Error(got)
+	}
+	if got := verdict(f, "E", `{"type":"x"}`); got != `enum: /type must be one of "n0", "n1", "n2"` {
+		t.Error(got)
+	}
+}
+
+func TestWhatToolsAndDraftsDifferIn(t *testing.T) {
+	const contains = `{"contains":{"type":"string"},"unevaluatedItems":{"type":"integer"}}`
+	for _, c := range [][3]string{
+		{`{"$schema":"https://json-schema.org/draft/2019-09/schema",` + fileOf(contains)[1:], `["a",1]`,
+			"type: /0 must be an integer"},
+		{fileOf(contains), `["a",1]`, ""},
+		{fileOf(`{"items":[],"additionalItems":false}`), `[1]`, "items: /0 is not allowed"},
+		{fileOf(`{"items":[]}`), `[1]`, ""},
+		{fileOf(`{"dependentRequired":{"items":[]},"prefixItems":[false]}`), `[1]`, "items: /0 is not allowed"},
+		{fileOf(`{"properties":{"a":{"enum":[{"$id":"1"}]},"b":{"enum":[{"$id":"1"}]}}}`), `{"b":{"$id":"1"}}`, ""},
+	} {
+		if got := verdict(mustCompile(t, c[0]), "E", c[1]); got != c[2] {
+			t.Errorf("%s against %s: %q, want %q", c[1], c[0], got, c[2])
+		}
 	}
 }
 

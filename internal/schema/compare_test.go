@@ -27,6 +27,8 @@ func TestCompare(t *testing.T) {
 	for _, c := range [][3]string{
 		{a, ab, ""},
 		{ab, a, "E: /b is removed"},
+		{`{"oneOf":[` + square + `,` + untold("x") + `],"anyOf":[` + circle + `,` + a + `]}`,
+			`{"oneOf":[` + squareR + `,` + untold("x") + `],"anyOf":[` + circle + `,` + a + `]}`, "E: /r gets further rules"},
 		{a, `{"properties":{"a":{"type":"integer","description":"A."}},"title":"T"}`, ""},
 		{a, `{"properties":{"a":{"type":"number"}}}`, "E: /a changes from an integer to a number"},
 		{a, `{"properties":{"a":{"anyOf":[{"type":"integer"},{"type":"null"}]}}}`,

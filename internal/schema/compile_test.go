@@ -215,20 +215,23 @@ func TestFromText(t *testing.T) {
 	for text, want := range map[string]string{
 		"b: 1\na: [x, 'y', 1.10, 0x1f, ~, True, yes, 2027-01-01, 9007199254740993]\n200: \"<\"": `{"b":1,"a":["x","y",1.10,31,null,true,"yes","2027-01-01",9007199254740993],"200":"<"}`,
 		"---\r\nm: &m {a: 1, b: 2}\r\nn:\r\n  <<: *m\r\n  b: 3\r\no: *m\r\n---\r\n":             `{"m":{"a":1,"b":2},"n":{"b":3,"a":1},"o":{"a":1,"b":2}}`,
-		`a: "\/"`:               `{"a":"/"}`,
-		"%YAML 1.2\n---\na: 1":  `{"a":1}`,
-		"\ufeff{\"a\": 1}\n":    `{"a": 1}`,
-		"{\"a\": 1,\n}":         "it is not JSON",
-		"// events\n{}":         "it is not JSON",
-		" \n":                   "it is empty",
-		"a: 1\n---\nb: 2":       "it has 2 YAML documents",
-		"a: 1\nb: 2\na: 3":      `line 3: "a" is given twice`,
-		"enum: [010]":           "line 1: 010 can be text",
-		"maximum: .inf":         "line 1: JSON has no value .inf",
-		"a: !include other.yml": "line 1: the tag !include is not supported",
-		"a: &a [*a]":            "it has more than",
+		`a: "\/"`:              `{"a":"/"}`,
+		"%YAML 1.2\n---\na: 1": `{"a":1}`,
+		"\ufeff{\"a\": 1}\n":   `{"a": 1}`,
+		"{\"a\": 1,\n}":        "it is not JSON",
+		"// events\n{}":        "it is not JSON",
+		" \n":                  "it is empty",
+		"a: 1\n---\nb: 2":      "it has 2 YAML documents",
+		"a: 1\nb: 2\na: 3":     `line 3: "a" is given twice`,
+		"enum: [010]":          "line 1: 010 can be text",
+		"enum: [2024_01]":      "line 1: 2024_01 can be text",
+		"a: [999_999_999_999_999.99, +.10000000000000000001, -1., 1_000, 0, -0.50e+3]": `{"a":[999999999999999.99,0.10000000000000000001,-1,1000,0,-0.50e+3]}`,
+		"a: {<<: {b: 1}, <<: {b: 2}}":              "line 1: << is given twice",
+		"maximum: .inf":                            "line 1: JSON has no value .inf",
+		"a: !include other.yml":                    "line 1: the tag !include is not supported",
+		"a: &a [*a]":                               "it has more than",
 		"a: &a {b: *a, c: *a}\nd: {<<: *a, b: *a}": "it has more than",
-		"a: &a {<<: *a}": "it has more than",
+		"a: &a {<<: *a}":                           "it has more than",
 		"a0: &a0 [x]\n" + func() (bomb string) {
 			for i := range 40 {
 				bomb += fmt.Sprintf("a%d: &a%[1]d [*a%d, *a%[2]d]\n", i+1, i)
@@ -255,12 +258,30 @@ func TestAMergeThatLosesFieldsWarns(t *testing.T) {
 		"{total: {}}":              `line 5: properties replaces what << brings, so id is lost; list both under allOf`,
 		"{id: {title: Id}}":        "line 5: id replaces what << brings, so type is lost; list both under allOf",
 		"{<<: *fields, total: {}}": "",
+		"{<<: *fields}\nF: {<<: {required: [title]}, required: [a]}": "line 6: required replaces what << brings, " +
+			"so title is lost; list both under allOf",
 		"{id: {title: Id}}\nF: {<<: {a: {b: 1, b: 2}}, a: {}}": "line 5: id replaces what << brings, so type is lost; " +
 			`list both under allOfline 6: what << brings was not compared: line 6: "b" is given twice`,
 	} {
 		if _, got, err := FromText([]byte(base+own), true); err != nil || strings.Join(got, "") != want {
 			t.Errorf("%s: %q, %v", own, got, err)
 		}
+	}
+}
+
+func TestDescribeAnExtendedBase(t *testing.T) {
+	f := mustCompile(t, withDefs(`"base":{"properties":{"note":{"type":["string","null"]},"state":{"enum":["open","paid"]}}},
+		"a":{"allOf":[{"$ref":"#/$defs/base"},{"properties":{
+			"note":{"type":"string"},"state":{"const":"paid"},"by":{"$ref":"#/$defs/base"}}}]}`))
+	var got []string
+	for _, field := range f.Describe()[0].Fields {
+		got = append(got, field.Path+": "+field.Kind)
+	}
+	if want := []string{
+		"by: anything", "by.note: string or null", `by.state: string ("open", "paid")`,
+		"note: string", `state: string ("paid")`,
+	}; !slices.Equal(got, want) {
+		t.Errorf("%q, want %q", got, want)
 	}
 }
 

@@ -26,8 +26,12 @@ func (f *File) Describe() []api.EventSchema {
 	for i, name := range sortedKeys(f.types) {
 		room := max(left, 0) / min(len(f.types)-i, 8) // so that one large type leaves some for the others
 		d := describer{kinds: known, left: room, event: api.EventSchema{Name: name}}
-		if parts := d.partsOf(f.types[name]); room > 2*maxDescription {
-			d.event.Kind, d.event.Description = d.kindOf(f.types[name], parts), descriptionOf(parts)
+		var own []part
+		for _, s := range f.types[name] {
+			own = append(own, part{subschema: s, always: true})
+		}
+		if parts := d.partsOf(own); room > 2*maxDescription {
+			d.event.Kind, d.event.Description = d.kindOf(own, parts), descriptionOf(parts)
 			d.left -= len(d.event.Kind) + len(d.event.Description)
 			d.fields("", parts, nil)
 		} else {
@@ -49,16 +53,18 @@ type describer struct {
 type part struct {
 	*subschema
 	optional bool // it is one of several alternatives for an object
+	always   bool // no value at this path avoids it
 }
 
-func (d *describer) partsOf(all []*subschema) (parts []part) {
+func (d *describer) partsOf(all []part) (parts []part) {
 	seen := map[*subschema]bool{}
-	var add func(s *subschema, optional bool)
-	add = func(s *subschema, optional bool) {
+	var add func(p part)
+	add = func(p part) {
+		s := p.subschema
 		if d.left -= 1 + len(s.edges)/4; seen[s] || d.left < 0 {
 			return
 		}
-		seen[s], parts = true, append(parts, part{s, optional})
+		seen[s], parts = true, append(parts, p)
 		choices, objects := s.under("anyOf", "oneOf"), 0
 		for _, e := range choices {
 			if d.kinds.of(e.to)&kindObject != 0 {
@@ -66,14 +72,14 @@ func (d *describer) partsOf(all []*subschema) (parts []part) {
 			}
 		}
 		for _, e := range s.under("$ref", "allOf") {
-			add(e.to, optional)
+			add(part{e.to, p.optional, p.always})
 		}
 		for _, e := range choices {
-			add(e.to, optional || objects > 1)
+			add(part{subschema: e.to, optional: p.optional || objects > 1})
 		}
 	}
-	for _, s := range all {
-		add(s, false)
+	for _, p := range all {
+		add(p)
 	}
 	return parts
 }
@@ -89,21 +95,30 @@ func descriptionOf(parts []part) (text string) {
 }
 
 // kindOf names the JSON types, with the values and formats if they are all that the value can be.
-func (d *describer) kindOf(all []*subschema, parts []part) string {
+func (d *describer) kindOf(all, parts []part) string {
 	var k kinds
-	for _, s := range all {
-		if own := d.kinds.of(s); own != anyKind { // otherwise it only refines another
+	for _, p := range all {
+		if own := d.kinds.of(p.subschema); own != anyKind { // otherwise it only refines another
 			k |= own
 		}
 	}
-	if k == 0 && slices.ContainsFunc(all, func(s *subschema) bool { return d.kinds.of(s) == anyKind }) {
+	if k == 0 && slices.ContainsFunc(all, func(p part) bool { return d.kinds.of(p.subschema) == anyKind }) {
 		k = anyKind
+	}
+	var allowed []*valueSet
+	for _, p := range parts {
+		if p.always {
+			k &= d.kinds.of(p.subschema)
+		}
+		if p.always && p.values != nil {
+			allowed = append(allowed, p.values)
+		}
 	}
 	values, details := new(valueSet), []string{}
 	for _, p := range parts {
 		switch format := shorten(p.format, 40); {
 		case p.values != nil:
-			values.add(p.values.first()...)
+			values.add(d.common(p.values, allowed, k)...)
 		case format != "" && !slices.Contains(details, format) && len(details) < mostShown:
 			details = append(details, format)
 		case format == "" && p.isChoice && p.kinds&^kindNull != 0 && !slices.ContainsFunc(p.edges, edge.inPlace):
@@ -123,14 +138,26 @@ func (d *describer) kindOf(all []*subschema, parts []part) string {
 	return text
 }
 
-// fields adds the fields and items of a value. above has the subschemas of the values that contain it.
+// common returns the first members of a set that have one of the JSON types, and are in all other sets.
+func (d *describer) common(set *valueSet, others []*valueSet, k kinds) (found []member) {
+	for _, m := range set.list {
+		if d.left -= 1 + len(others); len(found) > mostShown || d.left < 0 {
+			break
+		}
+		if m.kind&k != 0 && !slices.ContainsFunc(others, func(o *valueSet) bool { return !o.keys[m.key] }) {
+			found = append(found, m)
+		}
+	}
+	return found
+}
+
+// fields adds the fields and items of a value. above has the subschemas through which it was reached.
 func (d *describer) fields(path string, parts []part, above []*subschema) {
-	children, required, described := map[string][]*subschema{}, map[string]bool{}, above
+	children, owners, required := map[string][]part{}, map[string][]*subschema{}, map[string]bool{}
 	for _, p := range parts {
 		if slices.Contains(above, p.subschema) { // it is recursive
 			continue
 		}
-		described = append(slices.Clip(described), p.subschema)
 		for _, name := range p.Required {
 			required["."+name] = required["."+name] || !p.optional
 		}
@@ -145,17 +172,21 @@ func (d *describer) fields(path string, parts []part, above []*subschema) {
 		d.left -= len(p.Required) / 4
 		index := 0
 		for _, e := range p.edges {
+			name := ""
 			switch {
 			case e.keyword == "properties":
-				children["."+e.name] = append(children["."+e.name], e.to)
+				name = "." + e.name
 			case e.keyword == "prefixItems":
-				name := fmt.Sprintf("[%d]", index)
-				children[name], index = append(children[name], e.to), index+1
+				name, index = fmt.Sprintf("[%d]", index), index+1
 			case e.to.isAnything() || e.to.isNothing():
 			case e.keyword == "items":
-				children["[]"] = append(children["[]"], e.to)
+				name = "[]"
 			case e.keyword == "additionalProperties" || e.keyword == "patternProperties":
-				children[".*"] = append(children[".*"], e.to)
+				name = ".*"
+			}
+			if name != "" {
+				child := part{subschema: e.to, always: p.always && e.keyword == "properties"}
+				children[name], owners[name] = append(children[name], child), append(owners[name], p.subschema)
 			}
 		}
 	}
@@ -171,6 +202,6 @@ func (d *describer) fields(path string, parts []part, above []*subschema) {
 			return
 		}
 		d.event.Fields = append(d.event.Fields, field)
-		d.fields(field.Path, inner, described)
+		d.fields(field.Path, inner, slices.Concat(above, owners[name]))
 	}
 }

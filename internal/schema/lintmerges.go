@@ -57,7 +57,7 @@ func (l *mergeLint) lostBy(r replacement, depth int) (warnings []string, _ error
 				return nil, err
 			}
 			warnings = append(warnings, lost...)
-		} else if !slices.Contains(describing, name) {
+		} else if !slices.Contains(describing, name) || r.field == "required" || slices.Contains(mapsOfSchemas, r.field) {
 			return append(warnings, fmt.Sprintf(
 				"line %d: %.40s replaces what << brings, so %.40s is lost; list both under allOf",
 				r.own.Line, r.field, name)), nil

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"math"
 	"math/big"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -23,13 +24,14 @@ type metered struct {
 	copies   map[*subschema]*jsonschema.Schema
 	sources  map[string]*subschema // by the Location of a copy
 	matchers map[*pattern]*matcher
+	partTags map[*subschema][]edge
 	tracks   bool // a subschema isTracked
 }
 
 func newMetered(root *subschema) *metered {
 	m := &metered{
 		copies: map[*subschema]*jsonschema.Schema{}, sources: map[string]*subschema{},
-		matchers: map[*pattern]*matcher{},
+		matchers: map[*pattern]*matcher{}, partTags: map[*subschema][]edge{},
 	}
 	m.root = m.copyOf(root)
 	return m
@@ -63,33 +65,62 @@ func (m *metered) copyOf(s *subschema) *jsonschema.Schema {
 		c.Pattern = m.matcherOf(s.pattern)
 	}
 	if s.isChoice {
-		g.tags = s.tags()
+		g.tags = m.tagsOf(s)
 	}
 	for name, names := range s.DependentRequired {
 		g.lookUps += lookUpsOf(names) + lookUpsOf([]string{name})
 	}
 	c.Ref, c.DynamicRef, c.AllOf, c.AnyOf, c.OneOf, c.PrefixItems = nil, nil, nil, nil, nil, nil
 	c.Items, c.Items2020, c.AdditionalItems, c.Dependencies, c.PropertyNames = nil, nil, nil, nil, nil
-	c.Properties, c.PatternProperties, c.DependentSchemas = nil, nil, nil
+	c.Properties, c.PatternProperties, c.DependentSchemas, c.Not, c.If = nil, nil, nil, nil, nil
 	for _, e := range s.edges {
 		g.count(e)
 		m.attach(c, e, m.copyOf(e.to))
 	}
+	if s.DraftVersion == 2019 { // its contains evaluates no item
+		c.DraftVersion, c.Items = 2019, c.PrefixItems
+	}
 	return c
+}
+
+// tagsOf returns the tags of an alternative, and the best of its nearest parts, where inheritance puts them.
+func (m *metered) tagsOf(s *subschema) []edge {
+	const mostParts, mostOfPart = 8, 4
+	tags, parts := s.tags(), []*subschema{s}
+	for i := 0; i < len(parts); i++ {
+		for _, e := range parts[i].edges { // these come first
+			if e.keyword != "$ref" && e.keyword != "allOf" || len(parts) > mostParts {
+				break
+			}
+			part := e.to.resolved()
+			if _, known := m.partTags[part]; !known {
+				m.partTags[part] = part.tags()
+			}
+			parts, tags = append(parts, part), append(tags, m.partTags[part][:min(len(m.partTags[part]), mostOfPart)]...)
+		}
+	}
+	slices.SortStableFunc(tags, byFewestValues)
+	return tags
 }
 
 func (m *metered) attach(c *jsonschema.Schema, e edge, to *jsonschema.Schema) {
 	switch e.keyword {
 	case "$ref", "allOf":
 		c.AllOf = append(c.AllOf, to)
-	case "anyOf":
-		c.AnyOf = append(c.AnyOf, to)
-	case "oneOf":
-		c.OneOf = append(c.OneOf, to)
+	case "anyOf", "oneOf": // the edges of a keyword are adjacent
+		var a *alternatives
+		if n := len(c.Extensions); n > 0 {
+			a, _ = c.Extensions[n-1].(*alternatives)
+		}
+		if isOneOf := e.keyword == "oneOf"; a == nil || a.isOneOf != isOneOf {
+			a = &alternatives{metered: m, isOneOf: isOneOf, tracked: m.sources[c.Location].isTracked}
+			c.Extensions = append(c.Extensions, a)
+		}
+		a.all = append(a.all, to)
 	case "not":
-		c.Not = to
+		c.Extensions = append(c.Extensions, negation{m, to})
 	case "if":
-		c.If = to
+		c.Extensions = append(c.Extensions, condition{m, to, c})
 	case "then":
 		c.Then = to
 	case "else":

@@ -104,6 +104,8 @@ const (
 )
 
 var (
+	repetition    = regexp.MustCompile(`^\{\d+(,\d*)?}`)
+	zeros         = regexp.MustCompile(`\b0+(\d)`)
 	lookaround    = regexp.MustCompile(`^\(\?<?[=!]`)
 	namedGroup    = regexp.MustCompile(`^\(\?P?<\w+>`)
 	inlineFlags   = regexp.MustCompile(`^\(\?[imsU]{1,4}[:)]`)
@@ -146,6 +148,8 @@ func (t *translator) body(p *pattern, depth int) bool {
 			isClosed := strings.HasSuffix(out.String(), "$") && strings.HasPrefix(t.rest, "|^")
 			p.hasOpenBranch = p.hasOpenBranch || !isClosed
 			out.WriteString(t.take(1))
+		case c == '{' && repetition.MatchString(t.rest): // Go takes one with a leading zero for text
+			out.WriteString(zeros.ReplaceAllString(t.take(len(repetition.FindString(t.rest))), "$1"))
 		case c != '(':
 			out.WriteString(t.take(1))
 		case lookaround.MatchString(t.rest):

@@ -141,6 +141,26 @@ func FuzzGuardsAgreeWithTheLibrary(f *testing.F) {
 	})
 }
 
+// A check takes the same work and has the same verdict each time, so that schema check can predict an append.
+func FuzzChecksAreRepeatable(f *testing.F) {
+	seeds(f, 20)
+	f.Fuzz(func(t *testing.T, seed uint64) {
+		d := dice{rand.New(rand.NewPCG(seed, 0))}
+		for range 40 {
+			text := textOf(d.file())
+			file, err := Compile([]byte(text))
+			for i := 0; i < 30 && err == nil; i++ {
+				data := []byte(strings.ReplaceAll(textOf(d.value(3)), `"c":`, pick(d, `"c":`, `"A":`)))
+				var first, second Checker
+				a, b := first.Check(file, "E", data, false), second.Check(file, "E", data, false)
+				if (a == nil) != (b == nil) || first.work != second.work {
+					t.Fatalf("%s against %s: %v for %d, then %v for %d", data, text, a, first.work, b, second.work)
+				}
+			}
+		}
+	})
+}
+
 // change alters one subschema of the file.
 func (d dice) change(file object) {
 	var all []object
@@ -283,6 +303,7 @@ func TestPatterns(t *testing.T) {
 		{`(?<!a)b`, "ab b", "ab"},
 		{`(?<=^a+)b`, "aab", "cab"},
 		{`^(?:(?=a(?!b))\w)+$`, "aa", "ab"},
+		{`^a{02}b{01,010}c{00,}$`, "aab", "a{02}b"},
 		{`^abc$`, "abc", "abc\n"},
 		{`^.$`, "😀", "\r"},
 		{`^\s\S[\s][^\S]$`, "\u00a0x\ufeff\v", "    "},

@@ -2,6 +2,7 @@ package schema
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"math"
 	"regexp"
 	"slices"
+	"strings"
 
 	"go.yaml.in/yaml/v4"
 
@@ -118,6 +120,8 @@ func (c *converter) fieldsOf(n *yaml.Node, depth int) (fields []*yaml.Node, _ er
 			return nil, fmt.Errorf("line %d: %.40q is given twice", name.Line, name.Value)
 		case name.ShortTag() != "!!merge":
 			has[name.Value], fields = v, append(fields, name, v)
+		case sources != nil:
+			return nil, fmt.Errorf("line %d: << is given twice; write <<: [*a, *b], where the first wins", name.Line)
 		case v.Kind == yaml.SequenceNode:
 			sources = append(sources, v.Content...)
 		default:
@@ -143,7 +147,12 @@ func (c *converter) fieldsOf(n *yaml.Node, depth int) (fields []*yaml.Node, _ er
 
 var yamlVersion = regexp.MustCompile(`(?m)^%YAML 1\.2`)
 
-var leadingZero = regexp.MustCompile(`^[-+]?0[\d_]+$`)
+var (
+	leadingZero = regexp.MustCompile(`^[-+]?0[\d_]+$`)
+	// Underscores make a number only in YAML 1.1, and 2024_01 is more likely a name.
+	oddGroups  = regexp.MustCompile(`^[-+]?(\d{4,}_|[\d_]*_(\d{0,2}|\d{4,})(_|$))`)
+	yamlNumber = regexp.MustCompile(`^(?:(-)|\+)?0*(\d*)\.?(\d*)([eE][-+]?\d+)?$`)
+)
 
 func (c *converter) scalar(n *yaml.Node) error {
 	switch tag := n.ShortTag(); tag {
@@ -158,8 +167,13 @@ func (c *converter) scalar(n *yaml.Node) error {
 		return fmt.Errorf("line %d: %.40s can be text, an octal or a decimal number; quote it, or leave the zero out",
 			n.Line, n.Value)
 	}
+	if oddGroups.MatchString(n.Value) {
+		return fmt.Errorf("line %d: %.40s can be text or a number; quote it, or leave the _ out", n.Line, n.Value)
+	}
 	raw := []byte(n.Value)
-	if !api.ValidJSON(raw) {
+	if m := yamlNumber.FindStringSubmatch(strings.ReplaceAll(n.Value, "_", "")); m != nil && n.ShortTag() != "!!null" {
+		raw = []byte(m[1] + strings.TrimSuffix(cmp.Or(m[2], "0")+"."+m[3], ".") + m[4])
+	} else if !api.ValidJSON(raw) {
 		var v value
 		err := n.Decode(&v)
 		if f, is := v.(float64); err != nil || is && (math.IsInf(f, 0) || math.IsNaN(f)) {

@@ -47,7 +47,7 @@ func (m *metered) spellingsOf(s *subschema) (x spellings) {
 	for _, e := range s.under("patternProperties") {
 		x.patterns = append(x.patterns, m.matcherOf(e.pattern))
 	}
-	rest := s.child("additionalProperties")
+	rest := cmp.Or(s.child("additionalProperties"), s.child("unevaluatedProperties"))
 	x.isMap = rest != nil && !rest.isAnything() && !rest.isNothing()
 	return x
 }
@@ -58,21 +58,41 @@ func (x *spellings) describes(name string) bool {
 }
 
 // misspellings are the fields of one event whose names differ only in case from one that a subschema has. A first
-// validation notes them. If there are any, a second one clears those that another subschema of their object describes.
+// validation notes them. If there are any, a second one notes those that another subschema of their object describes.
+// The notes of an alternative that fails are dropped if another fits.
 type misspellings struct {
-	meant    map[uintptr]map[string]string // by the identity of an object, and a field's name
-	clearing bool
+	notes []misspelling                 // of the validation that runs
+	meant map[uintptr]map[string]string // the result of the first, by object and name
 }
+
+type misspelling struct {
+	object      uintptr // see identity
+	name, meant string
+}
+
+func (x *misspellings) isExcusing() bool { return x.meant != nil }
 
 // identity tells the objects of an event apart, since a guard does not know where its value is.
 func identity(fields object) uintptr { return reflect.ValueOf(fields).Pointer() }
 
+func (m *metered) noteSpelling(note misspelling) {
+	m.meter.charge(workPerObject)
+	m.misspelt.notes = append(m.misspelt.notes, note)
+}
+
+func (m *metered) forgetSpellings(from, to int) {
+	if from < to {
+		m.meter.charge(5 * (len(m.misspelt.notes) - to))
+		m.misspelt.notes = slices.Delete(m.misspelt.notes, from, to)
+	}
+}
+
 func (g *guard) checkSpellings(fields object) {
-	found, id := &g.misspelt, identity(fields)
-	if found.clearing {
-		for name := range found.meant[id] {
+	id := identity(fields)
+	if g.misspelt.isExcusing() {
+		for name := range g.misspelt.meant[id] {
 			if g.meter.charge(workPerField + len(name)); g.names.describes(name) {
-				delete(found.meant[id], name)
+				g.noteSpelling(misspelling{object: id, name: name})
 			}
 		}
 		return
@@ -87,15 +107,30 @@ func (g *guard) checkSpellings(fields object) {
 		}
 		g.meter.charge(workPerField + 25*len(name))
 		if meant, is := g.names.folded[fold(name)]; is {
-			if g.meter.charge(workPerObject); found.meant == nil {
-				found.meant = map[uintptr]map[string]string{}
-			}
-			if found.meant[id] == nil {
-				found.meant[id] = map[string]string{}
-			}
-			found.meant[id][name] = meant
+			g.noteSpelling(misspelling{id, name, meant})
 		}
 	}
+}
+
+// unexcused follows the first validation. It returns the first misspelling that nothing describes, or nil.
+func (m *metered) unexcused(typ string, data value) *flaw {
+	found := &m.misspelt
+	if len(found.notes) == 0 {
+		return nil
+	}
+	found.meant = map[uintptr]map[string]string{}
+	for _, n := range found.notes {
+		if found.meant[n.object] == nil {
+			found.meant[n.object] = map[string]string{}
+		}
+		found.meant[n.object][n.name] = max(found.meant[n.object][n.name], n.meant) // whatever their order
+	}
+	found.notes = found.notes[:0]
+	m.root.Validate(object{typ: data}) // its verdict is the same
+	for _, n := range found.notes {
+		delete(found.meant[n.object], n.name)
+	}
+	return m.firstMisspelling(data)
 }
 
 // firstMisspelling returns the one that comes first in the value, or nil.

@@ -122,9 +122,11 @@ func (s *subschema) tags() (tags []edge) {
 			tags = append(tags, e)
 		}
 	}
-	slices.SortStableFunc(tags, func(a, b edge) int { return len(a.to.values.list) - len(b.to.values.list) })
+	slices.SortStableFunc(tags, byFewestValues)
 	return tags
 }
+
+func byFewestValues(a, b edge) int { return len(a.to.values.list) - len(b.to.values.list) }
 
 // location returns the place in the file.
 func (s *subschema) location() string {

@@ -20,9 +20,12 @@ func (c *comparison) surroundingsOf(at spot) surroundings {
 		}
 		c.meter.charge(workPerValue + 40*len(s.edges))
 		seen[s], x.all = true, append(x.all, s)
-		hasChosen := slices.ContainsFunc(s.under("anyOf", "oneOf"), isOnPath)
+		hasChosen := map[string]bool{
+			"anyOf": slices.ContainsFunc(s.under("anyOf"), isOnPath),
+			"oneOf": slices.ContainsFunc(s.under("oneOf"), isOnPath),
+		}
 		for _, e := range s.edges {
-			if e.inPlace() && (!hasChosen || e.keyword != "anyOf" && e.keyword != "oneOf" || isOnPath(e)) {
+			if e.inPlace() && (!hasChosen[e.keyword] || isOnPath(e)) {
 				add(e.to)
 			}
 		}

@@ -108,12 +108,15 @@ type place struct {
 	parent         string // the name of the value that contains it
 	isMap          bool   // see mapsOfSchemas
 	isData         bool   // see notSchemas; only a $ref makes it a schema
+	inEnum         bool   // it is data too, but the library looks into it
 }
+
+func (at place) isSchema() bool { return !at.isData && !at.inEnum }
 
 // walk returns the work that the value causes if it is a schema.
 func (s *survey) walk(v value, name string, at place) (work int64) {
 	own := int64(150)
-	inner := place{depth: at.depth + 1, base: at.base, parent: name, isData: at.isData}
+	inner := place{depth: at.depth + 1, base: at.base, parent: name, isData: at.isData, inEnum: at.inEnum}
 	switch v := v.(type) {
 	case bool:
 		if name != "additionalProperties" {
@@ -122,8 +125,8 @@ func (s *survey) walk(v value, name string, at place) (work int64) {
 	case string:
 		own += 1000 + 40*int64(len(v))
 	case []value:
-		s.tuples = s.tuples || name == "items" && !at.isData &&
-			(len(v) == 0 || kindOf(v[0]) != kindString) // dependentRequired may have a field of that name
+		s.tuples = s.tuples || name == "items" && at.isSchema() &&
+			len(v) > 0 && kindOf(v[0]) != kindString // dependentRequired may have a field of that name
 		for i, item := range v {
 			inner.pointer = at.pointer + 6
 			w := s.walk(item, strconv.Itoa(i), inner)
@@ -143,6 +146,7 @@ func (s *survey) walk(v value, name string, at place) (work int64) {
 			inner.isMap = !at.isMap && slices.Contains(mapsOfSchemas, field)
 			inner.isData = at.isData || !at.isMap &&
 				(slices.Contains(notSchemas, field) || strings.HasPrefix(field, "x-"))
+			inner.inEnum = at.inEnum || !at.isMap && field == "enum"
 			work += s.walk(v[field], field, inner)
 		}
 	case nil:
@@ -151,9 +155,14 @@ func (s *survey) walk(v value, name string, at place) (work int64) {
 	}
 	if !at.isData {
 		s.work += own
+	} else {
+		s.work += 400 // to decode and walk it
 	}
-	for _, key := range [][2]string{{at.parent, name}, {1: name}} {
-		s.largest[key] = max(s.largest[key], work+own)
+	if kindOf(v)&(kindObject|kindBoolean) != 0 && s.work <= maxCompileWork {
+		s.work += 1500
+		for _, key := range [][2]string{{at.parent, name}, {1: name}} {
+			s.largest[key] = max(s.largest[key], work+own)
+		}
 	}
 	return work + own
 }
@@ -171,7 +180,7 @@ func (s *survey) noteSchema(at place) (work int64) {
 	} else {
 		s.schemas++
 	}
-	return int64(14_000 + 400*at.depth + (20+at.depth)*at.pointer + at.base*(100+at.base/4))
+	return int64(12_500 + 400*at.depth + (20+at.depth)*at.pointer + at.base*(100+at.base/4))
 }
 
 // noteKeywords returns the length of the object's id.
@@ -180,6 +189,13 @@ func (s *survey) noteKeywords(o object, at place) int {
 		if ref, is := o[keyword].(string); is {
 			s.refs[ref] = true
 		}
+	}
+	if tuple, is := o["items"].([]value); is && len(tuple) == 0 && at.isSchema() {
+		// No draft allows an empty tuple, but TypeBox writes it.
+		if o["items"] = o["additionalItems"]; o["items"] == nil {
+			delete(o, "items")
+		}
+		delete(o, "additionalItems")
 	}
 	if anchor, is := o["$dynamicAnchor"].(string); is {
 		s.anchors[anchor]++
@@ -197,9 +213,9 @@ func (s *survey) noteKeywords(o object, at place) int {
 	m := unmetered()
 	key := string(digest(appendKey(nil, withoutAnnotations(o), m)))
 	s.work += 2 * m.used
-	if first, known := s.resources[id]; !known && !at.isData {
+	if first, known := s.resources[id]; !known && at.isSchema() {
 		s.resources[id] = key
-	} else if first == key && !at.isData && o["$id"] == id {
+	} else if first == key && at.isSchema() && o["$id"] == id {
 		s.repeatedID = append(s.repeatedID, o)
 	} else { // it is relative, and may be another resource
 		s.resources[fmt.Sprint(len(s.resources), " ", id)] = key

@@ -125,8 +125,14 @@ func TestWorstCases(t *testing.T) {
 func worstFiles() map[string]func(n int) string {
 	long := strings.Repeat("k", 1000)
 	return map[string]func(n int) string{
-		"fields":  func(n int) string { return fileOf(`{"properties":{` + numbered(`"%05d":{"type":"string"}`, n) + `}}`) },
-		"unknown": func(n int) string { return fileOf(`{` + numbered(`"%d":1`, n) + `}`) },
+		"fields":   func(n int) string { return fileOf(`{"properties":{` + numbered(`"%05d":{"type":"string"}`, n) + `}}`) },
+		"unknown":  func(n int) string { return fileOf(`{` + numbered(`"%d":1`, n) + `}`) },
+		"data":     func(n int) string { return fileOf(`{"x-table":[` + repeated(`0,0,0,0`, n) + `]}`) },
+		"examples": func(n int) string { return fileOf(`{"examples":[` + repeated(`{},{},{}`, n) + `]}`) },
+		"inherited tags": func(n int) string {
+			return withDefs(`"a":{"oneOf":[` + repeated(`{"type":"object","$ref":"#/$defs/b"}`, n) +
+				`]},"b":{"properties":{` + numbered(`"%d":{"const":1}`, n) + `}}`)
+		},
 		"models": func(n int) string {
 			return `{"properties":{` + numbered(`"E%[1]d":{"$ref":"#/$defs/E%[1]d"}`, n) + `},"$defs":{` +
 				numbered(`"E%d":`+order, n) + `}}`
@@ -187,7 +193,7 @@ func TestFilesHaveLimits(t *testing.T) {
 	mustCompile(t, files["models"](240))
 	for name, n := range map[string]int{
 		"fields": 8000, "models": 600, "ids": 3000, "long ids": 500, "hidden definitions": 1500, "deep": 5000,
-		"long names": 200,
+		"long names": 200, "examples": 30_000,
 		"collisions": 500, "repetitions": 200, "letters": 500, "folding": 50, "groups": 5000,
 	} {
 		if _, err := Compile([]byte(files[name](n))); err == nil || !strings.Contains(err.Description, " too ") {

@@ -1,0 +1,82 @@
+package schema
+
+import (
+	"github.com/santhosh-tekuri/jsonschema/v6"
+	"github.com/santhosh-tekuri/jsonschema/v6/kind"
+)
+
+// This file replaces the library's keywords whose subschemas may fail. Within those, the library stops at the first
+// wrong field, in the random order of a map, so the work would differ between two checks of one event.
+
+// alternatives is anyOf or oneOf.
+type alternatives struct {
+	*metered
+	all     []*jsonschema.Schema
+	isOneOf bool
+	tracked bool // see subschema.isTracked
+}
+
+func (a *alternatives) Validate(ctx *jsonschema.ValidatorContext, v value) {
+	var failures []*jsonschema.ValidationError
+	fits, first := false, len(a.misspelt.notes)
+	for _, s := range a.all {
+		own := len(a.misspelt.notes)
+		switch err := ctx.Validate(s, v, nil); {
+		case err != nil && fits:
+			a.forgetSpellings(own, len(a.misspelt.notes))
+		case err != nil:
+			failures = append(failures, err.(*jsonschema.ValidationError))
+		case fits && a.isOneOf:
+			ctx.AddError(&kind.OneOf{})
+			return
+		case !fits:
+			a.forgetSpellings(first, own)
+			if fits = true; !a.isOneOf && !a.tracked && !a.misspelt.isExcusing() {
+				return
+			}
+		}
+	}
+	if !fits && a.isOneOf {
+		ctx.AddErrors(failures, &kind.OneOf{})
+	} else if !fits {
+		ctx.AddErrors(failures, &kind.AnyOf{})
+	}
+}
+
+// holds applies the subschema of if or not. One that fails excuses no spelling, but may fail because of one.
+func (m *metered) holds(ctx *jsonschema.ValidatorContext, s *jsonschema.Schema, v value) bool {
+	first := len(m.misspelt.notes)
+	err := ctx.Validate(s, v, nil)
+	if err != nil && m.misspelt.isExcusing() {
+		m.forgetSpellings(first, len(m.misspelt.notes))
+	}
+	return err == nil
+}
+
+// negation is not.
+type negation struct {
+	*metered
+	schema *jsonschema.Schema
+}
+
+func (n negation) Validate(ctx *jsonschema.ValidatorContext, v value) {
+	if n.holds(ctx, n.schema, v) {
+		ctx.AddError(&kind.Not{})
+	}
+}
+
+// condition is if. Without c.If, the library ignores c.Then and c.Else.
+type condition struct {
+	*metered
+	schema, c *jsonschema.Schema
+}
+
+func (x condition) Validate(ctx *jsonschema.ValidatorContext, v value) {
+	next := x.c.Else
+	if x.holds(ctx, x.schema, v) {
+		next = x.c.Then
+	}
+	if next != nil {
+		ctx.AddErr(ctx.Validate(next, v, nil))
+	}
+}
