@@ -28,6 +28,8 @@ type CatalogueResponse struct {
 	End       bool                 `json:"end"`       // true if there are no further changes at present
 	// Awaited lists the stores that were erased, if they had followers of their own.
 	Awaited []AwaitedFollowers `json:"awaited,omitempty"`
+	// FollowersUnknown says why the cluster may not know every follower of a pattern. It is empty if it does.
+	FollowersUnknown string `json:"followers_unknown,omitempty"`
 }
 
 // CataloguedUser is a user with all that is needed to create it again.

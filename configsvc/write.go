@@ -83,6 +83,8 @@ func (s *Service) put(
 		typ, c = eventUpdated, change{
 			Incarnation: old.incarnation, Members: old.first, On: old.on, Options: old.options(),
 		}
+	} else if len(p.SameAs) == 0 {
+		c.Incarnation = max(c.Incarnation, s.Catalogue.leastIncarnation())
 	} else {
 		// Take a higher incarnation, so that clients cannot mistake this store for those.
 		for _, same := range p.SameAs {

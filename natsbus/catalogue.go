@@ -18,7 +18,12 @@ func (rs *reads) readCatalogue(r *request) {
 			return nil, api.ErrForbidden.With("user %s may not back up the users; that needs the role backup for *",
 				r.asker.Name)
 		}
-		return s.Catalogue.Read(ctx, q, r.most())
+		unknown := rs.followersUnknown() // first, since the followers register after it has ended
+		res, err := s.Catalogue.Read(ctx, q, r.most())
+		if err == nil {
+			res.FollowersUnknown = unknown
+		}
+		return res, err
 	}), nil).read(rs, r)
 }
 

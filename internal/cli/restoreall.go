@@ -121,9 +121,17 @@ func warnOfSource(s *restore.Source, warn func(format string, args ...any)) {
 			"repeat the later changes, and above all remove again the users that were removed",
 			rewind.Stamp(s.Config.Time.Truncate(time.Millisecond)))
 	}
-	if len(s.Outdated) > 0 {
+	if s.Config.FollowersUnknown {
+		warn("warning: the backup may lack followers of patterns, since its cluster did not know them all, as during " +
+			"an upgrade; start or rebuild each of them before you rely on a proof of an erasure")
+	}
+	if len(s.OutdatedSchemas) > 0 {
+		warn("warning: schemas come back as of %s, and these were added, changed or deleted later: %s",
+			rewind.Stamp(s.Config.Time.Truncate(time.Millisecond)), strings.Join(s.OutdatedSchemas, ", "))
+	}
+	if len(s.OutdatedUsers) > 0 {
 		warn("warning: users come back as they were at that time, and these were changed or removed later: %s",
-			someOf(s.Outdated))
+			someOf(s.OutdatedUsers))
 	}
 }
 

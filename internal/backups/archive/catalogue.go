@@ -63,7 +63,10 @@ func (l *Life) AddErasures(list []api.Erasure) (added []api.Erasure) {
 	for _, e := range l.Erasures {
 		delete(fresh, e.Hash)
 	}
-	added = slices.DeleteFunc(slices.Clone(list), func(e api.Erasure) bool { return !fresh[e.Hash] })
+	added = slices.DeleteFunc(slices.Clone(list), func(e api.Erasure) (known bool) {
+		known, fresh[e.Hash] = !fresh[e.Hash], false
+		return known
+	})
 	l.Erasures = append(l.Erasures, added...)
 	return added
 }

@@ -23,6 +23,8 @@ type Config struct {
 	Followers map[string]*api.FollowerRecord // by id
 	Schemas   map[string]*api.SchemaPutRequest
 	Awaited   map[string]*api.AwaitedFollowers // by store
+	// FollowersUnknown is set if the cluster may not have known every follower of a pattern.
+	FollowersUnknown bool
 }
 
 // ConfigChange is what has changed in a Config.
@@ -34,6 +36,8 @@ type ConfigChange struct {
 	Followers []api.CataloguedFollower `json:"followers,omitempty"`
 	Schemas   []api.CataloguedSchema   `json:"schemas,omitempty"`
 	Awaited   []api.AwaitedFollowers   `json:"awaited,omitempty"`
+
+	FollowersUnknown bool `json:"followers_unknown,omitempty"`
 }
 
 // Apply makes the change, and reports whether anything differs afterwards.
@@ -43,7 +47,7 @@ func (c *Config) Apply(change *ConfigChange) (differs bool) {
 		c.Users, c.Followers = make(map[string]*api.UserPutRequest), make(map[string]*api.FollowerRecord)
 		c.Schemas, c.Awaited = make(map[string]*api.SchemaPutRequest), make(map[string]*api.AwaitedFollowers)
 	}
-	c.Time, c.Settings = change.Time, change.Settings
+	c.Time, c.Settings, c.FollowersUnknown = change.Time, change.Settings, change.FollowersUnknown
 	for _, u := range change.Users {
 		differs = set(c.Users, u.Name, u.Record) || differs
 	}
@@ -60,7 +64,7 @@ func (c *Config) Apply(change *ConfigChange) (differs bool) {
 		differs = !reflect.DeepEqual(old.Users, c.Users) || !reflect.DeepEqual(old.Followers, c.Followers) ||
 			!reflect.DeepEqual(old.Schemas, c.Schemas) || !reflect.DeepEqual(old.Awaited, c.Awaited)
 	}
-	return differs || !reflect.DeepEqual(old.Settings, c.Settings)
+	return differs || !reflect.DeepEqual(old.Settings, c.Settings) || old.FollowersUnknown != c.FollowersUnknown
 }
 
 // set deletes the entry if value is nil.
@@ -77,7 +81,7 @@ func (c *Config) Whole() *ConfigChange {
 	if c.Time.IsZero() {
 		return nil
 	}
-	change := &ConfigChange{Time: c.Time, Whole: true, Settings: c.Settings}
+	change := &ConfigChange{Time: c.Time, Whole: true, Settings: c.Settings, FollowersUnknown: c.FollowersUnknown}
 	for _, name := range slices.Sorted(maps.Keys(c.Users)) {
 		change.Users = append(change.Users, api.CataloguedUser{Name: name, Record: c.Users[name]})
 	}

@@ -173,6 +173,7 @@ func (s *Survey) readConfig(ctx context.Context, now time.Time) (*ConfigChange, 
 		change.Followers = append(change.Followers, page.Followers...)
 		change.Schemas = append(change.Schemas, page.Schemas...)
 		change.Awaited = append(change.Awaited, page.Awaited...)
+		change.FollowersUnknown = change.FollowersUnknown || page.FollowersUnknown != ""
 		change.Settings, read, end = page.Settings, page.Next, page.End
 	}
 	if s.Unread, s.usersRead = nil, read; !s.Config.Apply(change) {

@@ -58,8 +58,9 @@ func (t *target) restartedIn(store string) (names []string) {
 	return names
 }
 
-// admit returns a *LeftOut if the backup's store was restored here and has since been erased, or deleted unless it is
-// asked for by name. Repeating a restore must bring back neither it, nor a stream that was erased here.
+// admit keeps a restore from bringing back a store that was erased or deleted here, or a stream that was erased here.
+// It returns a *LeftOut for such a store. If that is asked for by name, a deleted one is admitted, and an erased one
+// fails.
 func (t *target) admit(ctx context.Context, o *Opened, byName bool) error {
 	h := &o.Backup.Header
 	for _, l := range t.names[h.Store] {
@@ -68,9 +69,13 @@ func (t *target) admit(ctx context.Context, o *Opened, byName bool) error {
 		wasHere := l.Deleted.After(l.Created)
 		isErased := (l.Incarnation >= h.Incarnation || wasHere) && !l.Erased.IsZero()
 		isDeleted := l.Incarnation > h.Incarnation && wasHere
-		if isErased || isDeleted && !byName {
+		switch {
+		case isErased && byName:
+			return errors.New("a store of that name was erased in this cluster; if it was not this tenant's, " +
+				"restore the store by itself, with quorate restore STORE SOURCE")
+		case isErased || isDeleted && !byName:
 			return &LeftOut{Store: h.Store, Reason: DeletedHere}
-		} else if !isDeleted {
+		case !wasHere:
 			continue
 		}
 		erasures, err := t.survey.ReadErasures(ctx, l.Key, 0, true)
@@ -162,6 +167,9 @@ func (c *Cluster) inspect(ctx context.Context) error {
 		} else if lives := t.names[l.Store]; l.Reason == Erased && lives != nil && lives[len(lives)-1].Erased.IsZero() {
 			c.Warn("warning: store %s is erased in the backup, but only deleted here; "+
 				"run quorate store erase --deleted %[1]s", l.Store)
+		} else if lives == nil && l.Reason == CreatedLater && slices.ContainsFunc(s.names[l.Store], hasErasedStreams) {
+			c.Warn("warning: store %s is left out, so its followers are not told of its erased streams; "+
+				"to have them forget all of it, run quorate store erase --deleted %[1]s", l.Store)
 		}
 	}
 	t.users, t.followers = make(map[string]*api.UserPutRequest), make(map[string]*api.FollowerRecord)
@@ -192,6 +200,8 @@ func (c *Cluster) inspect(ctx context.Context) error {
 	return nil
 }
 
+func hasErasedStreams(l *archive.Life) bool { return l.Erased.IsZero() && len(l.Erasures) > 0 }
+
 // restoreSettings sets those that are still at their defaults.
 func (c *Cluster) restoreSettings(ctx context.Context) error {
 	want, has := c.Source.Config.Settings, c.target.settings
@@ -221,12 +231,14 @@ func (c *Cluster) restoreSettings(ctx context.Context) error {
 
 // restoreSchemas comes before the stores, so that none accepts an append unchecked.
 func (c *Cluster) restoreSchemas(ctx context.Context) error {
+	for _, name := range differing(c.target.schemas, c.Source.Config.Schemas) {
+		if _, known := c.target.schemas[name]; known && !c.Source.Config.Time.IsZero() {
+			c.Warn("schema %s stays as this cluster has it, which differs from the backup", name)
+		}
+	}
 	for _, name := range slices.Sorted(maps.Keys(c.Source.Config.Schemas)) {
 		r := *c.Source.Config.Schemas[name]
-		if has, known := c.target.schemas[name]; known {
-			if !reflect.DeepEqual(has, &r) {
-				c.Warn("schema %s stays as this cluster has it, which differs from the backup", name)
-			}
+		if _, known := c.target.schemas[name]; known {
 			continue
 		}
 		r.Force = true // the schema of one store need not be compatible with that of its pattern

@@ -101,14 +101,19 @@ func (s *Source) readConfigs(ctx context.Context, log *archive.Log, start, newes
 	maps.Copy(followers, s.Config.Followers)
 	maps.Copy(followers, later.Followers)
 	if s.Config.Followers = followers; !later.Time.IsZero() {
-		s.Config.Awaited = later.Awaited
-	}
-	for _, name := range slices.Sorted(maps.Keys(s.Config.Users)) {
-		if !later.Time.IsZero() && !reflect.DeepEqual(s.Config.Users[name], later.Users[name]) {
-			s.Outdated = append(s.Outdated, name)
-		}
+		s.Config.Awaited, s.Config.FollowersUnknown = later.Awaited, later.FollowersUnknown
+		s.OutdatedSchemas = differing(s.Config.Schemas, later.Schemas)
+		s.OutdatedUsers = slices.DeleteFunc(differing(s.Config.Users, later.Users),
+			func(name string) bool { return s.Config.Users[name] == nil })
 	}
 	return err
+}
+
+// differing returns the names of the records that differ, or that only one map has.
+func differing[T any](a, b map[string]*T) []string {
+	names := slices.AppendSeq(slices.Collect(maps.Keys(a)), maps.Keys(b))
+	slices.Sort(names)
+	return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return reflect.DeepEqual(a[name], b[name]) })
 }
 
 // readConfig makes do with the earlier objects if a catalogue is damaged.

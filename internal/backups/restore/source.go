@@ -43,11 +43,12 @@ type Source struct {
 	Config    archive.Config
 	// ConfigIsBehind is set if the backup could not read the Config as late as the stores.
 	ConfigIsBehind bool
-	// Outdated names the users that were changed or removed after the point.
-	Outdated []string
-	Stores   []*Store // those that were written last come first
-	LeftOut  []LeftOut
-	Damage   []Damage // as far as it is known before the stores are opened
+	// These were changed or removed after Config was read, which may be before the point. Schemas may be new too.
+	OutdatedUsers, OutdatedSchemas []string
+
+	Stores  []*Store // those that were written last come first
+	LeftOut []LeftOut
+	Damage  []Damage // as far as it is known before the stores are opened
 	// Earliest is the earliest time for which a continuous backup has every store.
 	Earliest time.Time
 	// Expired is set if the point is older than the backup was to be kept for.

@@ -266,8 +266,13 @@ func TestContinuousBackupThroughAnUpgrade(t *testing.T) {
 	c.Use(testcluster.Binary(t))
 	c.StartAll()
 	c.WaitReady()
+	const unknown = "may lack followers of patterns"
+	sh.PasteSaying("quorate backup --all dir; quorate restore --all dir --check", unknown)
 	sh.PasteSaying(`! quorate auth add job --role backup --store '*'; quorate cluster upgrade finish
 		quorate auth add job --role backup --store '*'; quorate append s a T 3; quorate --creds job.creds backup --all dir
 		quorate restore --all dir --check; quorate restore copy dir --from s; quorate snapshot get copy a`,
 		"until the upgrade is finished", "with 3 events", "1 user")
+	if out := sh.Paste("quorate restore --all dir --check"); strings.Contains(out, unknown) {
+		t.Errorf("the upgrade is finished, but a restore says:\n%s", out)
+	}
 }
