@@ -100,7 +100,7 @@ func TestIdentityRefusals(t *testing.T) {
 						t.Errorf("%s was changed to %q", name, got)
 					}
 				}
-				lock, err := lockDir(dir)
+				lock, err := lockDir(dir, os.O_CREATE|os.O_RDWR)
 				if err != nil {
 					t.Fatalf("the refusal keeps the lock: %v", err)
 				}

@@ -260,8 +260,8 @@ func TestAMergeThatLosesFieldsWarns(t *testing.T) {
 		"{<<: *fields, total: {}}": "",
 		"{<<: *fields}\nF: {<<: {required: [title]}, required: [a]}": "line 6: required replaces what << brings, " +
 			"so title is lost; list both under allOf",
-		"{id: {title: Id}}\nF: {<<: {a: {b: 1, b: 2}}, a: {}}": "line 5: id replaces what << brings, so type is lost; " +
-			`list both under allOfline 6: what << brings was not compared: line 6: "b" is given twice`,
+		"{id: {title: Id}}\nF: {<<: {a: {b: 1, b: 2}}, a: {}}": "line 5: id replaces what << brings, " +
+			`so type is lost; list both under allOfline 6: what << brings was not compared: line 6: "b" is given twice`,
 	} {
 		if _, got, err := FromText([]byte(base+own), true); err != nil || strings.Join(got, "") != want {
 			t.Errorf("%s: %q, %v", own, got, err)

@@ -50,6 +50,7 @@ func (l *mergeLint) lostBy(r replacement, depth int) (warnings []string, _ error
 	if err != nil {
 		return nil, err
 	}
+	namesFields := r.field == "required" || slices.Contains(mapsOfSchemas, r.field)
 	for _, name := range sortedKeys(theirs) {
 		if kept[name] != nil {
 			lost, err := l.lostBy(replacement{name, kept[name], theirs[name]}, depth+1)
@@ -57,7 +58,7 @@ func (l *mergeLint) lostBy(r replacement, depth int) (warnings []string, _ error
 				return nil, err
 			}
 			warnings = append(warnings, lost...)
-		} else if !slices.Contains(describing, name) || r.field == "required" || slices.Contains(mapsOfSchemas, r.field) {
+		} else if namesFields || !slices.Contains(describing, name) {
 			return append(warnings, fmt.Sprintf(
 				"line %d: %.40s replaces what << brings, so %.40s is lost; list both under allOf",
 				r.own.Line, r.field, name)), nil

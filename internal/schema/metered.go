@@ -94,9 +94,10 @@ func (m *metered) tagsOf(s *subschema) []edge {
 			}
 			part := e.to.resolved()
 			if _, known := m.partTags[part]; !known {
-				m.partTags[part] = part.tags()
+				all := part.tags()
+				m.partTags[part] = all[:min(len(all), mostOfPart)]
 			}
-			parts, tags = append(parts, part), append(tags, m.partTags[part][:min(len(m.partTags[part]), mostOfPart)]...)
+			parts, tags = append(parts, part), append(tags, m.partTags[part]...)
 		}
 	}
 	slices.SortStableFunc(tags, byFewestValues)

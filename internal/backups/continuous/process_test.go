@@ -606,8 +606,9 @@ func TestARestoreIsRepeatable(t *testing.T) {
 		len(must(into.Store("c").Erased(s.ctx, api.ErasedRequest{ListOnly: true})).Erasures) != 1 {
 		t.Errorf("the stream that was erased here is back: %+v", r)
 	}
-	if byName.Source = must(s.open(backedUp, "deleted")); len(must(byName.Run(s.ctx)).LeftOut) != 1 {
-		t.Error("the store that was erased here is back")
+	byName.Source = must(s.open(backedUp, "deleted"))
+	if r := must(byName.Run(s.ctx)); r.Restored != 0 || r.Err() == nil {
+		t.Errorf("the store that was erased here is back, or its restore succeeds: %+v", r)
 	}
 	var warnings string
 	byName.Source, byName.Client = must(s.open(backedUp, "a")), quoratetest.Start(t)

@@ -113,7 +113,8 @@ func (s *Source) readConfigs(ctx context.Context, log *archive.Log, start, newes
 func differing[T any](a, b map[string]*T) []string {
 	names := slices.AppendSeq(slices.Collect(maps.Keys(a)), maps.Keys(b))
 	slices.Sort(names)
-	return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return reflect.DeepEqual(a[name], b[name]) })
+	isSame := func(name string) bool { return reflect.DeepEqual(a[name], b[name]) }
+	return slices.DeleteFunc(slices.Compact(names), isSame)
 }
 
 // readConfig makes do with the earlier objects if a catalogue is damaged.
