@@ -281,6 +281,25 @@ func TestViewsDropNothingInAnotherCluster(t *testing.T) {
 	}
 }
 
+// In a cluster that is restored from a backup, a store may have a lower incarnation than the one that the model has.
+func TestViewsAcknowledgeNoErasureOfAStoreThatTheyKeep(t *testing.T) {
+	cl, across, all := tenants(t, 1)
+	m, store := newSums(), all[0].Name()
+	v := m.views(across)
+	v.Name = "sums"
+	noError(t, v.CatchUp(ctxFor(t)))
+	m.of[store], m.kept[store] = 5, client.Progress{Incarnation: 7, Position: 2}
+	_, err := cl.EraseStore(ctxFor(t), store, api.StoreEraseRequest{})
+	noError(t, err)
+	if err := v.CatchUp(ctxFor(t)); !strings.Contains(fmt.Sprint(err), "another cluster") {
+		t.Errorf("CatchUp returns %v", err)
+	}
+	proof, err := cl.StoreErased(ctxFor(t), store, api.StoreErasedRequest{ListOnly: true})
+	if err != nil || len(proof.Followers) > 0 {
+		t.Errorf("the model has %v, and the proof is %+v, %v", m.of, proof, err)
+	}
+}
+
 func TestABadPatternIsRefused(t *testing.T) {
 	cl, _, _ := tenants(t, 0)
 	for _, pattern := range []string{"", "tenant.*", "tenant-?", "config", strings.Repeat("*", 1000)} {

@@ -138,6 +138,9 @@ func (j *viewJob) followErasedStore(ctx context.Context, v *visit) error {
 	if has := v.st.state.Incarnation; (err == nil || kept) &&
 		(has != 0 && has <= e.Incarnation || continued && j.Drop != nil) {
 		err = j.drop(ctx, v)
+	} else if err == nil && has > e.Incarnation && j.Drop != nil && j.Remote == nil {
+		// The model has left the erased store behind only if it is of this cluster.
+		err = v.ask(ctx, func(ctx context.Context) error { return v.store.checkHad(ctx, has) })
 	}
 	if err == nil && v.st.state.Incarnation == 0 && j.Forget != nil {
 		err = j.call(func() error { return j.Forget(ctx, e.Store) })
