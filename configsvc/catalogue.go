@@ -164,16 +164,6 @@ func (x Catalogue) IsRestored() bool {
 	return version >= 0 || err != nil
 }
 
-// leastIncarnation is for a new store. After the backup, the lost cluster may have created one of the same name, whose
-// clients must not mistake this one for it. So a restored cluster takes the number from the clock, which is also above
-// those of a lost cluster that was restored itself. It fits 31 bits.
-func (x Catalogue) leastIncarnation() uint64 {
-	if !x.IsRestored() {
-		return 1
-	}
-	return uint64(time.Now().Unix() / 10)
-}
-
 // IsRestoring reports whether a restore of the cluster is under way or was interrupted. The cluster may then lack
 // followers, and the later store of an erased name.
 func (x Catalogue) IsRestoring() bool {

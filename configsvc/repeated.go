@@ -16,7 +16,7 @@ func (s *Service) Repeated(
 	if done, ok = s.Request(id); !ok {
 		return done, false, nil
 	}
-	return done, true, s.checkSame(ctx, id, &done, s.wishes(changes, s.Catalogue.leastIncarnation()))
+	return done, true, s.checkSame(ctx, id, &done, s.wishes(changes))
 }
 
 // checkSame refuses a request whose id was used for something else. The earlier request is reconstructed

@@ -49,20 +49,16 @@ func (s *Service) Write(ctx context.Context, id string, changes []api.StoreChang
 	if err := s.Placer.Settle(ctx); err != nil { // the first store may be created before the driver's first pass
 		return nil, err
 	}
-	return s.write(ctx, id, s.wishes(changes, s.Catalogue.leastIncarnation()))
+	return s.write(ctx, id, s.wishes(changes))
 }
 
-// wishes gives a new store at least the incarnation least, unless it is for a restore.
-func (s *Service) wishes(changes []api.StoreChange, least uint64) []wish {
+func (s *Service) wishes(changes []api.StoreChange) []wish {
 	wishes := make([]wish, len(changes))
 	for i, c := range changes {
 		wishes[i] = wish{
 			c.Store, c.ExpectedVersion, func(old entry, exists bool, load map[string]int) (string, change, *api.Error) {
 				if c.Delete {
 					return drop(c.Store, old, exists, load)
-				}
-				if !exists && len(c.Put.SameAs) == 0 {
-					old.incarnation = max(old.incarnation, least-1)
 				}
 				return s.put(c.Store, c.Put, old, exists, load)
 			}, c,

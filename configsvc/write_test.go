@@ -117,7 +117,7 @@ func TestDecideTogether(t *testing.T) {
 				}
 				old = append(old, *e)
 			}
-			events, err := s.decide("r", s.wishes(r.changes, 1), last, old)
+			events, err := s.decide("r", s.wishes(r.changes), last, old)
 			if r.refused != nil {
 				if err == nil || !errors.Is(err, r.refused) || len(err.Failed) != len(r.failed) {
 					t.Fatalf("got %+v, want %s", err, r.refused.Name)
@@ -150,7 +150,7 @@ func TestPlacedTogether(t *testing.T) {
 	changes := []api.StoreChange{
 		{Store: "a", Put: one}, {Store: "b", Put: one}, {Store: "c", Put: one}, {Store: "d", Put: one},
 	}
-	events, err := s.decide("", s.wishes(changes, 1), []int64{-1, -1, -1, -1}, make([]entry, 4))
+	events, err := s.decide("", s.wishes(changes), []int64{-1, -1, -1, -1}, make([]entry, 4))
 	if err != nil {
 		t.Fatal(err)
 	}

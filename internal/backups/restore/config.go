@@ -70,7 +70,7 @@ func (t *target) admit(ctx context.Context, o *Opened, byName bool) error {
 		isErased := (l.Incarnation >= h.Incarnation || wasHere) && !l.Erased.IsZero()
 		isDeleted := l.Incarnation > h.Incarnation && wasHere
 		switch {
-		case isErased && byName:
+		case isErased && byName && !t.has(h.Store):
 			return errors.New("a store of that name was erased in this cluster; if it was not this tenant's, " +
 				"restore the store by itself, with quorate restore STORE SOURCE")
 		case isErased || isDeleted && !byName:
@@ -79,6 +79,10 @@ func (t *target) admit(ctx context.Context, o *Opened, byName bool) error {
 			continue
 		}
 		erasures, err := t.survey.ReadErasures(ctx, l.Key, 0, true)
+		if n := len(erasures.List); n > 0 && !isDeleted { // it was not restored from this backup
+			o.Warnings = append(o.Warnings, fmt.Sprintf("another store of this name has erased %s in this cluster; "+
+				"streams of the same names are erased in this one too", english.Count(n, "stream")))
+		}
 		if o.Erased = append(o.Erased, erasures.List...); err != nil {
 			o.Warnings = append(o.Warnings, "streams that were erased in this cluster may be back: "+err.Error())
 		}
@@ -167,7 +171,7 @@ func (c *Cluster) inspect(ctx context.Context) error {
 		} else if lives := t.names[l.Store]; l.Reason == Erased && lives != nil && lives[len(lives)-1].Erased.IsZero() {
 			c.Warn("warning: store %s is erased in the backup, but only deleted here; "+
 				"run quorate store erase --deleted %[1]s", l.Store)
-		} else if lives == nil && l.Reason == CreatedLater && slices.ContainsFunc(s.names[l.Store], hasErasedStreams) {
+		} else if lives == nil && slices.ContainsFunc(s.names[l.Store], s.hasErasedLater) {
 			c.Warn("warning: store %s is left out, so its followers are not told of its erased streams; "+
 				"to have them forget all of it, run quorate store erase --deleted %[1]s", l.Store)
 		}
@@ -200,7 +204,11 @@ func (c *Cluster) inspect(ctx context.Context) error {
 	return nil
 }
 
-func hasErasedStreams(l *archive.Life) bool { return l.Erased.IsZero() && len(l.Erasures) > 0 }
+// hasErasedLater reports whether the store was created after the point, and has erased streams.
+func (s *Source) hasErasedLater(l *archive.Life) bool {
+	at := s.request.at()
+	return !at.IsZero() && l.Created.After(at) && l.Erased.IsZero() && len(l.Erasures) > 0
+}
 
 // restoreSettings sets those that are still at their defaults.
 func (c *Cluster) restoreSettings(ctx context.Context) error {

@@ -222,19 +222,13 @@ func TestNoFollowerHasDataOfAStoreWithoutEvents(t *testing.T) {
 	}
 }
 
-func TestAStoreThatIsYoungerThanTheBackupGetsAnotherIncarnation(t *testing.T) {
-	p := startRestoredProofs(t)
-	p.PasteSaying(`quorate backup --all dir; quorate store create t-3; quorate append t-3 p T 1
-		quorate $NEW restore --all dir; quorate $NEW store create t-3; quorate $NEW append t-3 p T 1
-		! quorate $NEW read t-3 --incarnation 1 --from 1`, "position_unknown")
-}
-
 func TestAStreamThatWasErasedInAStandInStaysErased(t *testing.T) {
 	p := startRestoredProofs(t)
-	p.Paste(`quorate backup --all dir; quorate $NEW store create t-1; quorate $NEW append t-1 p T 2
+	p.PasteSaying(`quorate backup --all dir; quorate $NEW store create t-1; quorate $NEW append t-1 p T 2
 		quorate $NEW stream erase t-1 p; quorate $NEW store delete t-1; quorate $NEW restore --all dir --stores t-1
 		quorate $NEW store create t-2; quorate $NEW append t-2 p T 2; quorate $NEW stream erase t-2 p
-		quorate $NEW store delete t-2; quorate $NEW restore --all dir --stores t-2`)
+		quorate $NEW store delete t-2; quorate $NEW restore --all dir --stores t-2`,
+		"store t-2: another store of this name has erased 1 stream")
 	p.PasteSaying("quorate $NEW export t-1 | wc -l; quorate $NEW export t-2 | wc -l", "0\n0\n")
 	p.PasteSaying("quorate $NEW store erase t-1; ! quorate $NEW restore --all dir --stores t-1",
 		"NOT RESTORED: store t-1: a store of that name was erased")
@@ -242,9 +236,11 @@ func TestAStreamThatWasErasedInAStandInStaysErased(t *testing.T) {
 
 func TestARestoreToATimeWarnsOfWhatItLeavesOut(t *testing.T) {
 	p := startRestoredProofs(t)
-	p.PasteSaying(`echo '{"properties":{"T":{}}}' > s.json; quorate backup --all log --keep-for 1d
+	p.PasteSaying(`echo '{"properties":{"T":{}}}' > s.json; quorate store create t-3; quorate store delete t-3
+		quorate backup --all log --keep-for 1d
 		quorate schema put shop s.json --store 't-*'; date '+%F %T.%6N' > then
-		quorate store create t-3; quorate append t-3 p T 1; quorate stream erase t-3 p; quorate backup --all log
+		quorate store create t-3; quorate append t-3 p T 1; quorate stream erase t-3 p --wait 0s
+		quorate backup --all log
 		quorate $NEW restore --all log --up-to "$(cat then)"; quorate $NEW store erase --deleted t-3`,
 		"deleted later: shop", "store t-3 is left out, so its followers")
 	p.PasteSaying(`quorate $NEW schema put own s.json --store other
