@@ -1,6 +1,8 @@
 package schema
 
 import (
+	"slices"
+
 	"github.com/santhosh-tekuri/jsonschema/v6"
 	"github.com/santhosh-tekuri/jsonschema/v6/kind"
 )
@@ -18,8 +20,14 @@ type alternatives struct {
 
 func (a *alternatives) Validate(ctx *jsonschema.ValidatorContext, v value) {
 	var failures []*jsonschema.ValidationError
-	fits, first := false, len(a.misspelt.notes)
+	first := len(a.misspelt.notes)
+	fits, isClean := false, false // isClean: one fits without a field in another case
 	for _, s := range a.all {
+		if isClean && !a.tracked {
+			break
+		} else if fits && a.lacksRequired(s, v) {
+			continue
+		}
 		own := len(a.misspelt.notes)
 		switch err := ctx.Validate(s, v, nil); {
 		case err != nil && fits:
@@ -29,21 +37,32 @@ func (a *alternatives) Validate(ctx *jsonschema.ValidatorContext, v value) {
 		case fits && a.isOneOf:
 			ctx.AddError(&kind.OneOf{})
 			return
-		case !fits:
-			a.forgetSpellings(first, own)
-			if fits = true; !a.isOneOf && !a.tracked && !a.misspelt.isExcusing() {
-				return
+		default:
+			isClean = isClean || !a.isOneOf && !a.misspelt.isExcusing() && own == len(a.misspelt.notes)
+			if !fits {
+				a.forgetSpellings(first, own)
 			}
+			fits = true
 		}
 	}
-	if !fits && a.isOneOf {
+	switch {
+	case isClean:
+		a.forgetSpellings(first, len(a.misspelt.notes))
+	case !fits && a.isOneOf:
 		ctx.AddErrors(failures, &kind.OneOf{})
-	} else if !fits {
+	case !fits:
 		ctx.AddErrors(failures, &kind.AnyOf{})
 	}
 }
 
-// holds applies the subschema of if or not. One that fails excuses no spelling, but may fail because of one.
+// lacksRequired rules an alternative out before the library looks into the fields.
+func (m *metered) lacksRequired(s *jsonschema.Schema, v value) bool {
+	fields, isObject := v.(object)
+	m.meter.charge(workPerField * lookUpsOf(s.Required))
+	return isObject && slices.ContainsFunc(s.Required, func(name string) bool { return !hasField(fields, name) })
+}
+
+// holds applies the subschema of if, not or contains. One that fails excuses no spelling, but may fail because of one.
 func (m *metered) holds(ctx *jsonschema.ValidatorContext, s *jsonschema.Schema, v value) bool {
 	first := len(m.misspelt.notes)
 	err := ctx.Validate(s, v, nil)
@@ -62,6 +81,15 @@ type negation struct {
 func (n negation) Validate(ctx *jsonschema.ValidatorContext, v value) {
 	if n.holds(ctx, n.schema, v) {
 		ctx.AddError(&kind.Not{})
+	}
+}
+
+// attempt stands for the subschema of contains.
+type attempt negation
+
+func (a attempt) Validate(ctx *jsonschema.ValidatorContext, v value) {
+	if !a.holds(ctx, a.schema, v) {
+		ctx.AddError(&kind.Contains{})
 	}
 }
 

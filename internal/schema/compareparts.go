@@ -114,6 +114,9 @@ func tracksEvaluated(s *subschema) bool {
 func (c *comparison) items(p pair, at spot, around surroundings) {
 	was, is := p.old.under("prefixItems"), p.next.under("prefixItems")
 	wasRest, isRest := p.old.child("items"), p.next.child("items")
+	if p.old.Contains != nil && (p.old.DraftVersion == 2020) != (p.next.DraftVersion == 2020) && p.next.isTracked {
+		c.add(at, "has contains, which counts for unevaluatedItems only in draft 2020-12")
+	}
 	if len(was) != len(is) || (wasRest == nil) != (isRest == nil) && slices.ContainsFunc(at.around, tracksEvaluated) {
 		c.add(at, "has other items")
 		return
@@ -123,10 +126,10 @@ func (c *comparison) items(p pair, at spot, around surroundings) {
 	}
 	for i := range was {
 		c.value(pair{was[i].to, is[i].to, p.exact},
-			at.within(strconv.Itoa(i)).with(around.without(p.old).ofItems(), nil))
+			at.within(strconv.Itoa(i)).with(around.ofItems(p.old), nil))
 	}
 	if at.depth > 0 && (wasRest != nil || isRest != nil) {
 		c.value(pair{cmp.Or(wasRest, anything), cmp.Or(isRest, anything), p.exact},
-			at.within("*").with(around.without(p.old).ofItems(), nil))
+			at.within("*").with(around.ofItems(p.old), nil))
 	}
 }

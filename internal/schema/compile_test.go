@@ -224,7 +224,10 @@ func TestFromText(t *testing.T) {
 		"a: 1\n---\nb: 2":      "it has 2 YAML documents",
 		"a: 1\nb: 2\na: 3":     `line 3: "a" is given twice`,
 		"enum: [010]":          "line 1: 010 can be text",
-		"enum: [2024_01]":      "line 1: 2024_01 can be text",
+		"enum: [0X1F]":         "line 1: 0X1F can be text",
+		"enum: [1.2_3]":        "line 1: 1.2_3 can be text",
+		"a: [0x10000000000000000, 1.0e+309, '1', !!str 2, ., e5]": `{"a":[18446744073709551616,1.0e+309,"1","2",".","e5"]}`,
+		"enum: [2024_01]": "line 1: 2024_01 can be text",
 		"a: [999_999_999_999_999.99, +.10000000000000000001, -1., 1_000, 0, -0.50e+3]": `{"a":[999999999999999.99,0.10000000000000000001,-1,1000,0,-0.50e+3]}`,
 		"a: {<<: {b: 1}, <<: {b: 2}}":              "line 1: << is given twice",
 		"maximum: .inf":                            "line 1: JSON has no value .inf",
@@ -282,6 +285,37 @@ func TestDescribeAnExtendedBase(t *testing.T) {
 		"note: string", `state: string ("paid")`,
 	}; !slices.Equal(got, want) {
 		t.Errorf("%q, want %q", got, want)
+	}
+}
+
+func TestADescriptionHoldsForAllAlternatives(t *testing.T) {
+	const base = `{"type":"object","required":["k"],"properties":{"k":{"enum":["a","b","c"]}}}`
+	either := func(a, b string) string {
+		return `{"type":"object","oneOf":[{"properties":{"r":` + a + `}},{"properties":{"r":` + b + `}}]}`
+	}
+	needs := func(name string) string {
+		return fmt.Sprintf(`{"type":"object","required":[%q],"properties":{%[1]q:{}}}`, name)
+	}
+	derived := func(tag string) string {
+		return `{"allOf":[` + base + `,{"properties":{"k":{"const":"` + tag + `"}}}]}`
+	}
+	for _, c := range [][2]string{
+		{either(`{"enum":["x"]}`, `{"type":"string"}`), "r: string false"},
+		{either(`{"type":"string","format":"uuid"}`, `{"type":"string"}`), "r: string false"},
+		{either(`{"type":"string"}`, `{}`), "r: anything false"},
+		{either(needs("a"), needs("b")), "r: object false; r.a: anything false; r.b: anything false"},
+		{`{"properties":{"r":{"type":"string"}},"anyOf":[{"properties":{"r":{"const":"x"}}},{}]}`, "r: string false"},
+		{`{"properties":{"r":{"anyOf":[{"const":"x"},{"allOf":[{"type":"string"},{"minLength":1}]}]}}}`, "r: string false"},
+		{`{"items":` + derived("a") + `}`, `[]: object false; [].k: string ("a") true`},
+		{`{"oneOf":[` + derived("a") + `,` + derived("b") + `,{"type":"null"}]}`, `k: string ("a", "b") true`},
+	} {
+		var got []string
+		for _, field := range mustCompile(t, fileOf(c[0])).Describe()[0].Fields {
+			got = append(got, fmt.Sprint(field.Path, ": ", field.Kind, " ", field.Required))
+		}
+		if strings.Join(got, "; ") != c[1] {
+			t.Errorf("%s: %q, want %q", c[0], got, c[1])
+		}
 	}
 }
 

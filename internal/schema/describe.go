@@ -2,7 +2,6 @@ package schema
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 	"strings"
 
@@ -25,15 +24,11 @@ func (f *File) Describe() []api.EventSchema {
 	}
 	for i, name := range sortedKeys(f.types) {
 		room := max(left, 0) / min(len(f.types)-i, 8) // so that one large type leaves some for the others
-		d := describer{kinds: known, left: room, event: api.EventSchema{Name: name}}
-		var own []part
-		for _, s := range f.types[name] {
-			own = append(own, part{subschema: s, always: true})
-		}
-		if parts := d.partsOf(own); room > 2*maxDescription {
-			d.event.Kind, d.event.Description = d.kindOf(own, parts), descriptionOf(parts)
+		d := describer{kinds: known, left: room, event: api.EventSchema{Name: name}, domains: map[*subschema]domain{}}
+		if s := joined("allOf", f.types[name]...); room > 2*maxDescription {
+			d.event.Kind, d.event.Description = d.kindOf(s), d.descriptionOf(s)
 			d.left -= len(d.event.Kind) + len(d.event.Description)
-			d.fields("", parts, nil)
+			d.fields("", s, nil)
 		} else {
 			d.event.Cut = true
 		}
@@ -44,91 +39,117 @@ func (f *File) Describe() []api.EventSchema {
 
 // describer describes one event type.
 type describer struct {
-	event api.EventSchema
-	kinds kindsCache
-	left  int // bytes; each subschema that it looks at counts too
+	event   api.EventSchema
+	kinds   kindsCache
+	domains map[*subschema]domain
+	left    int // bytes; each subschema that it looks at counts too
 }
 
-// part is a subschema that applies to a value, or may.
-type part struct {
-	*subschema
-	optional bool // it is one of several alternatives for an object
-	always   bool // no value at this path avoids it
-}
-
-func (d *describer) partsOf(all []part) (parts []part) {
-	seen := map[*subschema]bool{}
-	var add func(p part)
-	add = func(p part) {
-		s := p.subschema
+// descriptionOf returns the first description among the parts and alternatives.
+func (d *describer) descriptionOf(s *subschema) (text string) {
+	seen, deprecated := map[*subschema]bool{}, false
+	var visit func(s *subschema, always bool)
+	visit = func(s *subschema, always bool) {
 		if d.left -= 1 + len(s.edges)/4; seen[s] || d.left < 0 {
 			return
 		}
-		seen[s], parts = true, append(parts, p)
-		choices, objects := s.under("anyOf", "oneOf"), 0
-		for _, e := range choices {
-			if d.kinds.of(e.to)&kindObject != 0 {
-				objects++
-			}
-		}
+		seen[s], text, deprecated = true, cmp.Or(text, s.Description), deprecated || always && s.Deprecated
 		for _, e := range s.under("$ref", "allOf") {
-			add(part{e.to, p.optional, p.always})
+			visit(e.to, always)
 		}
+		choices := slices.DeleteFunc(s.under("anyOf", "oneOf"), func(e edge) bool { return d.kinds.of(e.to) == kindNull })
 		for _, e := range choices {
-			add(part{subschema: e.to, optional: p.optional || objects > 1})
+			visit(e.to, always && len(choices) == 1)
 		}
 	}
-	for _, p := range all {
-		add(p)
-	}
-	return parts
-}
-
-func descriptionOf(parts []part) (text string) {
-	for _, p := range parts {
-		text = cmp.Or(text, p.Description)
-	}
-	if slices.ContainsFunc(parts, func(p part) bool { return p.Deprecated && !p.optional }) {
+	if visit(s, true); deprecated {
 		text = strings.TrimSpace("Deprecated. " + text)
 	}
 	return shorten(text, maxDescription)
 }
 
+// domain is what a subschema admits: some values, and every value of some JSON types.
+type domain struct {
+	values    valueSet
+	whole     kinds
+	formatted kinds // those of whole that must have one of the formats
+	formats   []string
+}
+
+func (x *domain) admits(m member) bool { return x.whole&m.kind != 0 || x.values.keys[m.key] }
+
+func (x *domain) addFormats(formats []string) {
+	for _, format := range formats {
+		if !slices.Contains(x.formats, format) && len(x.formats) < mostShown {
+			x.formats = append(x.formats, format)
+		}
+	}
+}
+
+func (d *describer) domainOf(s *subschema) domain {
+	x, known := d.domains[s]
+	if known {
+		return x
+	}
+	if x.whole = s.kinds; s.values != nil && s.kinds != 0 {
+		x.values, x.whole = *s.values, 0
+	} else if s.format != "" {
+		x.formatted, x.formats = s.kinds, []string{shorten(s.format, 40)}
+	}
+	for _, e := range s.under("$ref", "allOf") {
+		x = d.both(x, d.domainOf(e.to))
+	}
+	for _, keyword := range []string{"anyOf", "oneOf"} {
+		if choices := s.under(keyword); choices != nil {
+			x = d.both(x, d.either(choices))
+		}
+	}
+	d.domains[s] = x
+	return x
+}
+
+func (d *describer) both(a, b domain) (x domain) {
+	if a.whole == anyKind && a.formats == nil {
+		return b
+	}
+	x.whole = a.whole & b.whole
+	x.formatted = (a.formatted | b.formatted) & x.whole
+	x.addFormats(slices.Concat(a.formats, b.formats))
+	if d.left -= 1 + (len(a.values.list)+len(b.values.list))/2; d.left >= 0 {
+		x.values.add(slices.DeleteFunc(slices.Concat(a.values.list, b.values.list),
+			func(m member) bool { return !a.admits(m) || !b.admits(m) })...)
+	}
+	return x
+}
+
+func (d *describer) either(choices []edge) (x domain) {
+	var plain kinds
+	for _, e := range choices {
+		own := d.domainOf(e.to)
+		x.whole, plain = x.whole|own.whole, plain|own.whole&^own.formatted
+		x.addFormats(own.formats)
+		if d.left -= 1 + len(own.values.list)/2; d.left >= 0 {
+			x.values.add(own.values.list...)
+		}
+	}
+	x.formatted = x.whole &^ plain
+	return x
+}
+
 // kindOf names the JSON types, with the values and formats if they are all that the value can be.
-func (d *describer) kindOf(all, parts []part) string {
-	var k kinds
-	for _, p := range all {
-		if own := d.kinds.of(p.subschema); own != anyKind { // otherwise it only refines another
-			k |= own
-		}
+func (d *describer) kindOf(s *subschema) string {
+	x := d.domainOf(s)
+	if d.left < 0 { // x lacks values
+		return d.kinds.of(s).list(false)
 	}
-	if k == 0 && slices.ContainsFunc(all, func(p part) bool { return d.kinds.of(p.subschema) == anyKind }) {
-		k = anyKind
+	k, details := x.whole|x.values.kinds(), x.formats
+	if x.formatted == 0 {
+		details = nil
 	}
-	var allowed []*valueSet
-	for _, p := range parts {
-		if p.always {
-			k &= d.kinds.of(p.subschema)
-		}
-		if p.always && p.values != nil {
-			allowed = append(allowed, p.values)
-		}
+	if x.values.list != nil {
+		details = append(slices.Clip(details), x.values.String())
 	}
-	values, details := new(valueSet), []string{}
-	for _, p := range parts {
-		switch format := shorten(p.format, 40); {
-		case p.values != nil:
-			values.add(d.common(p.values, allowed, k)...)
-		case format != "" && !slices.Contains(details, format) && len(details) < mostShown:
-			details = append(details, format)
-		case format == "" && p.isChoice && p.kinds&^kindNull != 0 && !slices.ContainsFunc(p.edges, edge.inPlace):
-			return k.list(false)
-		}
-	}
-	if values.list != nil {
-		details = append(details, values.String())
-	}
-	if len(details) == 0 {
+	if details == nil || x.whole&^x.formatted&^kindNull != 0 {
 		return k.list(false)
 	}
 	text, isNullable := strings.CutSuffix(k.list(false), " or null")
@@ -138,63 +159,18 @@ func (d *describer) kindOf(all, parts []part) string {
 	return text
 }
 
-// common returns the first members of a set that have one of the JSON types, and are in all other sets.
-func (d *describer) common(set *valueSet, others []*valueSet, k kinds) (found []member) {
-	for _, m := range set.list {
-		if d.left -= 1 + len(others); len(found) > mostShown || d.left < 0 {
-			break
-		}
-		if m.kind&k != 0 && !slices.ContainsFunc(others, func(o *valueSet) bool { return !o.keys[m.key] }) {
-			found = append(found, m)
-		}
-	}
-	return found
-}
-
 // fields adds the fields and items of a value. above has the subschemas through which it was reached.
-func (d *describer) fields(path string, parts []part, above []*subschema) {
-	children, owners, required := map[string][]part{}, map[string][]*subschema{}, map[string]bool{}
-	for _, p := range parts {
-		if slices.Contains(above, p.subschema) { // it is recursive
+func (d *describer) fields(path string, s *subschema, above []*subschema) {
+	all := (&family{d, above, map[*subschema]children{}}).of(s)
+	d.event.Cut = d.event.Cut || d.left < 0
+	for _, name := range sortedKeys(all) {
+		c := all[name]
+		if c.schema == nil {
 			continue
 		}
-		for _, name := range p.Required {
-			required["."+name] = required["."+name] || !p.optional
-		}
-		if choices := p.under("anyOf", "oneOf"); len(choices) > 1 && !p.optional {
-			for _, name := range choices[0].to.resolved().Required {
-				required["."+name] = required["."+name] || !slices.ContainsFunc(choices, func(e edge) bool {
-					d.left -= len(e.to.resolved().Required) / 16
-					return d.left < 0 || !slices.Contains(e.to.resolved().Required, name)
-				})
-			}
-		}
-		d.left -= len(p.Required) / 4
-		index := 0
-		for _, e := range p.edges {
-			name := ""
-			switch {
-			case e.keyword == "properties":
-				name = "." + e.name
-			case e.keyword == "prefixItems":
-				name, index = fmt.Sprintf("[%d]", index), index+1
-			case e.to.isAnything() || e.to.isNothing():
-			case e.keyword == "items":
-				name = "[]"
-			case e.keyword == "additionalProperties" || e.keyword == "patternProperties":
-				name = ".*"
-			}
-			if name != "" {
-				child := part{subschema: e.to, always: p.always && e.keyword == "properties"}
-				children[name], owners[name] = append(children[name], child), append(owners[name], p.subschema)
-			}
-		}
-	}
-	for _, name := range sortedKeys(children) {
-		inner := d.partsOf(children[name])
 		field := api.FieldSchema{
-			Path: strings.TrimPrefix(path+shorten(name, 80), "."), Kind: d.kindOf(children[name], inner),
-			Required: required[name], Description: descriptionOf(inner),
+			Path: strings.TrimPrefix(path+shorten(name, 80), "."), Kind: d.kindOf(c.schema),
+			Required: c.required, Description: d.descriptionOf(c.schema),
 		}
 		d.left -= 70 + len(field.Path) + len(field.Kind) + len(field.Description)
 		if d.left < 0 || strings.Count(path, ".")+strings.Count(path, "[") >= maxDescribedDepth {
@@ -202,6 +178,6 @@ func (d *describer) fields(path string, parts []part, above []*subschema) {
 			return
 		}
 		d.event.Fields = append(d.event.Fields, field)
-		d.fields(field.Path, inner, slices.Concat(above, owners[name]))
+		d.fields(field.Path, c.schema, slices.Concat(above, c.owners))
 	}
 }

@@ -131,7 +131,7 @@ func (m *metered) attach(c *jsonschema.Schema, e edge, to *jsonschema.Schema) {
 	case "items":
 		c.Extensions = append(c.Extensions, items{to, len(c.PrefixItems)})
 	case "contains":
-		c.Contains = to
+		c.Contains = &jsonschema.Schema{DraftVersion: 2020, Extensions: []jsonschema.SchemaExt{attempt{m, to}}}
 	case "unevaluatedItems":
 		c.UnevaluatedItems, m.tracks = to, true
 	case "unevaluatedProperties":
@@ -217,7 +217,9 @@ func (g *guard) count(e edge) {
 	case e.inPlace():
 		g.inPlace++
 		g.lookUps += len(e.name) / longName
-	case e.keyword == "contains" || e.keyword == "unevaluatedItems":
+	case e.keyword == "contains": // it is two subschemas
+		g.perItem += 2
+	case e.keyword == "unevaluatedItems":
 		g.perItem++
 	case e.keyword == "patternProperties" || e.keyword == "propertyNames" || e.keyword == "unevaluatedProperties":
 		g.perField++
@@ -232,7 +234,7 @@ func (b broken) Error() string { return string(b) }
 // wrongTag is the property by which a guard has ruled an alternative out.
 type wrongTag struct {
 	*edge
-	right int // how many of its other tags fit
+	right int // how many of its other tags fit, apart from those with more values
 }
 
 func (wrongTag) Error() string { return "enum" }
@@ -273,7 +275,9 @@ func (g *guard) check(v value) error {
 		for i := range g.tags {
 			g.meter.charge(workPerField * (1 + len(g.tags[i].name)/longName))
 			if tag, has := fields[g.tags[i].name]; has && g.isIn(g.tags[i].to.values, tag) {
-				wrong.right++
+				if wrong.edge == nil || byFewestValues(g.tags[i], *wrong.edge) <= 0 {
+					wrong.right++
+				}
 			} else if has && wrong.edge == nil {
 				wrong.edge = &g.tags[i]
 			}

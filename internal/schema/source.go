@@ -7,7 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math"
+	"math/big"
 	"regexp"
 	"slices"
 	"strings"
@@ -148,40 +148,44 @@ func (c *converter) fieldsOf(n *yaml.Node, depth int) (fields []*yaml.Node, _ er
 var yamlVersion = regexp.MustCompile(`(?m)^%YAML 1\.2`)
 
 var (
-	leadingZero = regexp.MustCompile(`^[-+]?0[\d_]+$`)
-	// Underscores make a number only in YAML 1.1, and 2024_01 is more likely a name.
-	oddGroups  = regexp.MustCompile(`^[-+]?(\d{4,}_|[\d_]*_(\d{0,2}|\d{4,})(_|$))`)
-	yamlNumber = regexp.MustCompile(`^(?:(-)|\+)?0*(\d*)\.?(\d*)([eE][-+]?\d+)?$`)
+	// These are the numbers of YAML 1.2. People also group digits with _, as 1.1 allows.
+	decimalNumber = regexp.MustCompile(`^(?:(-)|\+)?(0|[1-9]\d*|[1-9]\d{0,2}(?:_\d{3})+|)(?:\.(\d*))?([eE][-+]?\d+)?$`)
+	radixNumber   = regexp.MustCompile(`^0(x[[:xdigit:]]{1,300}|o[0-7]{1,300})$`)
+	notFinite     = regexp.MustCompile(`(?i)^[-+]?\.(inf|nan)$`)
 )
 
+// numberOf returns the JSON of a number with all its digits, or "".
+func numberOf(text string) string {
+	if m := decimalNumber.FindStringSubmatch(text); m != nil && m[2]+m[3] != "" {
+		return m[1] + strings.TrimSuffix(cmp.Or(strings.ReplaceAll(m[2], "_", ""), "0")+"."+m[3], ".") + m[4]
+	} else if radixNumber.MatchString(text) {
+		n, _ := new(big.Int).SetString(text, 0)
+		return n.String()
+	}
+	return ""
+}
+
 func (c *converter) scalar(n *yaml.Node) error {
-	switch tag := n.ShortTag(); tag {
-	case "!!str", "!!timestamp", "!!binary", "!!merge":
+	tag, number := n.ShortTag(), numberOf(n.Value)
+	switch isNumber := tag == "!!int" || tag == "!!float"; {
+	case number != "" && (isNumber || n.Style == 0): // the library takes a very large one for text
+		c.out = append(c.out, number...)
+	case isNumber && notFinite.MatchString(n.Value):
+		return fmt.Errorf("line %d: JSON has no value %.40s", n.Line, n.Value)
+	case isNumber:
+		return fmt.Errorf("line %d: %.40s can be text or a number; quote it, or write it as in JSON", n.Line, n.Value)
+	case tag == "!!bool" || tag == "!!null":
+		var b *bool
+		if err := n.Decode(&b); err != nil {
+			return fmt.Errorf("line %d: JSON has no value %.40s", n.Line, n.Value)
+		}
+		raw, _ := json.Marshal(b) // every bool can be encoded
+		c.out = append(c.out, raw...)
+	case slices.Contains([]string{"!!str", "!!timestamp", "!!binary", "!!merge"}, tag):
 		c.out = appendString(c.out, n.Value)
-		return nil
-	case "!!int", "!!float", "!!bool", "!!null":
 	default:
 		return fmt.Errorf("line %d: the tag %.40s is not supported", n.Line, tag)
 	}
-	if leadingZero.MatchString(n.Value) {
-		return fmt.Errorf("line %d: %.40s can be text, an octal or a decimal number; quote it, or leave the zero out",
-			n.Line, n.Value)
-	}
-	if oddGroups.MatchString(n.Value) {
-		return fmt.Errorf("line %d: %.40s can be text or a number; quote it, or leave the _ out", n.Line, n.Value)
-	}
-	raw := []byte(n.Value)
-	if m := yamlNumber.FindStringSubmatch(strings.ReplaceAll(n.Value, "_", "")); m != nil && n.ShortTag() != "!!null" {
-		raw = []byte(m[1] + strings.TrimSuffix(cmp.Or(m[2], "0")+"."+m[3], ".") + m[4])
-	} else if !api.ValidJSON(raw) {
-		var v value
-		err := n.Decode(&v)
-		if f, is := v.(float64); err != nil || is && (math.IsInf(f, 0) || math.IsNaN(f)) {
-			return fmt.Errorf("line %d: JSON has no value %.40s", n.Line, n.Value)
-		}
-		raw, _ = json.Marshal(v) // it is a finite scalar
-	}
-	c.out = append(c.out, raw...)
 	return nil
 }
 

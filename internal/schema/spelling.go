@@ -47,7 +47,10 @@ func (m *metered) spellingsOf(s *subschema) (x spellings) {
 	for _, e := range s.under("patternProperties") {
 		x.patterns = append(x.patterns, m.matcherOf(e.pattern))
 	}
-	rest := cmp.Or(s.child("additionalProperties"), s.child("unevaluatedProperties"))
+	rest := s.child("additionalProperties")
+	if rest == nil && !slices.ContainsFunc(s.edges, edge.inPlace) { // a part could keep a field from it
+		rest = s.child("unevaluatedProperties")
+	}
 	x.isMap = rest != nil && !rest.isAnything() && !rest.isNothing()
 	return x
 }
@@ -97,7 +100,7 @@ func (g *guard) checkSpellings(fields object) {
 		}
 		return
 	}
-	if g.names.exact == nil || g.isClosed() {
+	if g.names.exact == nil {
 		return
 	}
 	g.meter.charge(workPerField * len(fields))

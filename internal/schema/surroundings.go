@@ -89,17 +89,20 @@ func (x surroundings) ofField(name string) []*subschema {
 func (x surroundings) ofFields(p *pattern) []*subschema {
 	return x.collect(func(_ *subschema, e edge) bool {
 		return e.keyword == "properties" && (p == nil || x.matches(p, e.name)) ||
-			e.keyword == "patternProperties" || e.keyword == "additionalProperties"
+			e.keyword == "patternProperties" || e.keyword == "additionalProperties" ||
+			e.keyword == "unevaluatedProperties"
 	})
 }
 
-func (x surroundings) ofItems() []*subschema {
-	return x.collect(func(_ *subschema, e edge) bool {
-		return e.keyword == "items" || e.keyword == "prefixItems" || e.keyword == "contains"
+// ofItems returns what may apply to an item, beside own's items or prefixItems.
+func (x surroundings) ofItems(own *subschema) []*subschema {
+	return x.collect(func(s *subschema, e edge) bool {
+		return e.keyword == "contains" ||
+			s != own && (e.keyword == "items" || e.keyword == "prefixItems" || e.keyword == "unevaluatedItems")
 	})
 }
 
-// needs reports whether the field is required, always or together with another.
+// needs reports whether the field is required, always or together with another, or may be in the objects of an enum.
 func (x surroundings) needs(name string) bool {
 	return slices.ContainsFunc(x.all, func(s *subschema) bool {
 		for given, needed := range s.DependentRequired {
@@ -108,6 +111,6 @@ func (x surroundings) needs(name string) bool {
 			}
 		}
 		x.meter.charge(10 * len(s.Required))
-		return slices.Contains(s.Required, name)
+		return slices.Contains(s.Required, name) || s.values != nil && s.kinds&kindObject != 0
 	})
 }

@@ -25,12 +25,18 @@ type survey struct {
 	schemas    int               // objects and booleans that may be schemas
 	inData     int               // those that only a $ref can make schemas
 	resources  map[string]string // the key of the object with each $id
-	refs       map[string]bool
+	refs       map[reference]bool
 	largest    map[[2]string]int64 // the most work for a value by its name and its parent's
 	oldDraft   bool                // a $schema names a draft that has no $defs
 	tuples     bool                // items is an array, as up to draft 2019-09
 	anchors    map[string]int      // how often each $dynamicAnchor occurs
 	repeatedID []object
+}
+
+// reference is the text of a $ref, and the place.resource in which it is resolved.
+type reference struct {
+	text     string
+	resource int
 }
 
 // notSchemas are the keywords whose values the library does not look into.
@@ -47,12 +53,13 @@ var plainRef = regexp.MustCompile(`^[^#]*(#[^/%]*|#(/(\$defs|definitions|propert
 
 func surveyOf(doc value) (*survey, error) {
 	s := &survey{
-		resources: map[string]string{}, refs: map[string]bool{}, largest: map[[2]string]int64{},
+		resources: map[string]string{}, refs: map[reference]bool{}, largest: map[[2]string]int64{},
 		anchors: map[string]int{},
 	}
 	s.walk(doc, "", place{})
 	n, resources := int64(s.schemas), int64(len(s.resources))
-	for ref := range s.refs {
+	for r := range s.refs {
+		ref := r.text
 		// For a target where it expects no schema, it copies its index of the file, and checks the target.
 		if !plainRef.MatchString(ref) || s.oldDraft && strings.Contains(ref, "/$defs/") {
 			n = int64(s.schemas + s.inData)
@@ -94,17 +101,23 @@ func hasReferences(v value) bool {
 func (s *survey) workOfTarget(ref string) int64 {
 	_, pointer, _ := strings.Cut(ref, "#")
 	if tokens := tokensOf(pointer); len(tokens) > 1 {
-		return s.largest[[2]string(tokens[len(tokens)-2:])]
+		return s.largest[targetKey(tokens[len(tokens)-2], tokens[len(tokens)-1])]
 	} else if len(tokens) == 1 {
-		return s.largest[[2]string{1: tokens[0]}]
+		return s.largest[targetKey("", tokens[0])]
 	}
 	return 0
+}
+
+// targetKey is the same for all spellings of an index. The library compiles the target again for each.
+func targetKey(parent, name string) [2]string {
+	return [2]string{strings.TrimLeft(parent, "+-0"), strings.TrimLeft(name, "+-0")}
 }
 
 // place is where a value is in the file.
 type place struct {
 	depth, pointer int    // its levels, and the length of its JSON Pointer
 	base           int    // the length of the ids around it, against which the library resolves each reference
+	resource       int    // a number for the nearest object with an id
 	parent         string // the name of the value that contains it
 	isMap          bool   // see mapsOfSchemas
 	isData         bool   // see notSchemas; only a $ref makes it a schema
@@ -116,7 +129,8 @@ func (at place) isSchema() bool { return !at.isData && !at.inEnum }
 // walk returns the work that the value causes if it is a schema.
 func (s *survey) walk(v value, name string, at place) (work int64) {
 	own := int64(150)
-	inner := place{depth: at.depth + 1, base: at.base, parent: name, isData: at.isData, inEnum: at.inEnum}
+	inner := place{depth: at.depth + 1, base: at.base, resource: at.resource, parent: name,
+		isData: at.isData, inEnum: at.inEnum}
 	switch v := v.(type) {
 	case bool:
 		if name != "additionalProperties" {
@@ -139,7 +153,10 @@ func (s *survey) walk(v value, name string, at place) (work int64) {
 		}
 	case object:
 		if own = s.noteSchema(at); !at.isMap {
-			inner.base += s.noteKeywords(v, at)
+			if v["$id"] != nil || v["id"] != nil {
+				at.resource = s.schemas + s.inData
+			}
+			inner.base, inner.resource = inner.base+s.noteKeywords(v, at), at.resource
 		}
 		for _, field := range sortedKeys(v) {
 			inner.pointer = at.pointer + 1 + 3*len(field)
@@ -160,7 +177,7 @@ func (s *survey) walk(v value, name string, at place) (work int64) {
 	}
 	if kindOf(v)&(kindObject|kindBoolean) != 0 && s.work <= maxCompileWork {
 		s.work += 1500
-		for _, key := range [][2]string{{at.parent, name}, {1: name}} {
+		for _, key := range [][2]string{targetKey(at.parent, name), targetKey("", name)} {
 			s.largest[key] = max(s.largest[key], work+own)
 		}
 	}
@@ -187,7 +204,7 @@ func (s *survey) noteSchema(at place) (work int64) {
 func (s *survey) noteKeywords(o object, at place) int {
 	for _, keyword := range []string{"$ref", "$dynamicRef", "$recursiveRef"} {
 		if ref, is := o[keyword].(string); is {
-			s.refs[ref] = true
+			s.refs[reference{ref, at.resource}] = true
 		}
 	}
 	if tuple, is := o["items"].([]value); is && len(tuple) == 0 && at.isSchema() {

@@ -47,8 +47,8 @@ func (m *metered) choose(e *jsonschema.ValidationError) fault {
 		}
 		first := m.choose(causes[0])
 		for _, cause := range causes[1:] {
-			if next := m.choose(cause); slices.CompareFunc(next.InstanceLocation, first.InstanceLocation,
-				compareTokens) < 0 {
+			if next := m.choose(cause); cmp.Or(slices.CompareFunc(next.InstanceLocation, first.InstanceLocation,
+				compareTokens), compareTokens(next.SchemaURL, first.SchemaURL)) < 0 {
 				first = next
 			}
 		}
@@ -106,6 +106,10 @@ func (f fault) violation(file *File, data value) *Violation {
 		v := &Violation{Rule: ruleUnknown, Message: "the schema does not allow this event type"}
 		if n == 1 && f.source != nil && f.source.child("not") != nil { // it is retired
 			v.Rule = "not"
+		}
+		if n == 1 && f.source != nil && f.source != noOtherField && file.Names(f.InstanceLocation[0]) &&
+			(kindsCache{}).ofAll(file.types[f.InstanceLocation[0]]) != 0 { // as under then
+			return file.violation(nil, "not", "is excluded by "+f.source.location())
 		}
 		return v
 	}

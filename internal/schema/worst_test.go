@@ -62,6 +62,8 @@ func worstCases() []worstCase {
 		{"an order of 1 MB", fileOf(order), orderOf(13_500), ""},
 		{"that order beside another type", `{"properties":{"F":{"unevaluatedProperties":false},"E":` + order + `}}`,
 			orderOf(13_500), ""},
+		{"an order among alternatives", fileOf(`{"oneOf":[` + order + `,` +
+			numbered(`{"required":["k%d"],"allOf":[`+order+`]}`, 10) + `]}`), orderOf(5000), ""},
 		{"base64 of 1 MB", fileOf(`{"pattern":"^$|^(?:[0-9a-zA-Z+/]{4})*(?:[0-9a-zA-Z+/]{2}==|[0-9a-zA-Z+/]{3}=)?$"}`), text, ""},
 		{"a lookbehind", fileOf(`{"pattern":"^[a-z ]+(?<!\\s)$"}`), text[:400_000] + `"`, ""},
 		{"a large tag", withDefs(`"a":{"oneOf":[` + repeated(`{"properties":{"k":{"$ref":"#/$defs/b"}}}`, 1400) +
@@ -133,6 +135,18 @@ func worstFiles() map[string]func(n int) string {
 			return withDefs(`"a":{"oneOf":[` + repeated(`{"type":"object","$ref":"#/$defs/b"}`, n) +
 				`]},"b":{"properties":{` + numbered(`"%d":{"const":1}`, n) + `}}`)
 		},
+		"spellings of an index": func(n int) string {
+			refs := make([]string, min(n, 1000))
+			for i := range refs {
+				refs[i] = `{"$ref":"#/$defs/b/allOf/` + strings.Repeat("0", i+1) + `"}`
+			}
+			return withDefs(`"a":{"allOf":[` + strings.Join(refs, ",") + `]},` +
+				`"b":{"allOf":[{"properties":{` + numbered(`"%d":{}`, 1000) + `}}]}`)
+		},
+		"hidden in resources": func(n int) string {
+			return fileOf(`{"allOf":[` + numbered(`{"$id":"u:%d","$ref":"#/x-a","x-a":`+
+				strings.Repeat(`{"properties":{"`+long[:200]+`":`, 28)+`{}`+strings.Repeat("}}", 28)+`}`, n) + `]}`)
+		},
 		"models": func(n int) string {
 			return `{"properties":{` + numbered(`"E%[1]d":{"$ref":"#/$defs/E%[1]d"}`, n) + `},"$defs":{` +
 				numbered(`"E%d":`+order, n) + `}}`
@@ -193,6 +207,7 @@ func TestFilesHaveLimits(t *testing.T) {
 	mustCompile(t, files["models"](240))
 	for name, n := range map[string]int{
 		"fields": 8000, "models": 600, "ids": 3000, "long ids": 500, "hidden definitions": 1500, "deep": 5000,
+		"spellings of an index": 30, "hidden in resources": 70,
 		"long names": 200, "examples": 30_000,
 		"collisions": 500, "repetitions": 200, "letters": 500, "folding": 50, "groups": 5000,
 	} {

@@ -1,0 +1,160 @@
+package schema
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/santhosh-tekuri/jsonschema/v6"
+)
+
+// This file finds what a value's subschemas say of each of its fields and items.
+
+// child is a field or an item, named as in a path: .total, .*, [0] or [].
+type child struct {
+	schema   *subschema   // nil if it is only required
+	owners   []*subschema // those that have it
+	required bool
+	partial  bool // some values need not fit schema, such as those of an alternative that lacks the field
+}
+
+type children map[string]child
+
+// family finds the children of one value.
+type family struct {
+	*describer
+	above []*subschema // the owners through which the value was reached; one that comes again is recursive
+	known map[*subschema]children
+}
+
+// joined returns a subschema that has the others under allOf or anyOf.
+func joined(keyword string, all ...*subschema) *subschema {
+	if len(all) == 1 {
+		return all[0]
+	}
+	s := &subschema{Schema: new(jsonschema.Schema), kinds: anyKind, asserts: []string{keyword}}
+	for _, to := range all {
+		s.edges = append(s.edges, edge{keyword: keyword, to: to})
+	}
+	return s
+}
+
+func (f *family) of(s *subschema) children {
+	if found, is := f.known[s]; is || f.left < 0 || slices.Contains(f.above, s) {
+		return found
+	}
+	f.left -= 1 + (len(s.edges)+len(s.Required))/4
+	parts := []children{ownChildren(s)}
+	for _, e := range s.under("$ref", "allOf") {
+		parts = append(parts, f.of(e.to))
+	}
+	parts = append(parts, f.ofAlternatives(s.under("anyOf")), f.ofAlternatives(s.under("oneOf")))
+	f.known[s] = f.merge(parts, func(_ string, same []child) child { return withAll(same) })
+	return f.known[s]
+}
+
+func ownChildren(s *subschema) children {
+	own, index := children{}, 0
+	var others []*subschema
+	add := func(name string, to *subschema) {
+		own[name] = child{schema: to, owners: []*subschema{s}, partial: name == ".*"}
+	}
+	for _, e := range s.edges {
+		switch {
+		case e.keyword == "properties":
+			add("."+e.name, e.to)
+		case e.keyword == "prefixItems":
+			add(fmt.Sprintf("[%d]", index), e.to)
+			index++
+		case e.to.isAnything() || e.to.isNothing():
+		case e.keyword == "items":
+			add("[]", e.to)
+		case e.keyword == "additionalProperties" || e.keyword == "patternProperties":
+			others = append(others, e.to)
+		}
+	}
+	if others != nil {
+		add(".*", joined("anyOf", others...))
+	}
+	for _, name := range s.Required {
+		c := own["."+name]
+		c.required = true
+		own["."+name] = c
+	}
+	return own
+}
+
+// merge joins the children that have the same name.
+func (f *family) merge(all []children, join func(name string, same []child) child) children {
+	byName, merged := map[string][]child{}, children{}
+	for _, some := range all {
+		if f.left -= len(some) / 2; f.left < 0 {
+			return nil
+		}
+		for name, c := range some {
+			f.left -= len(c.owners) / 8
+			byName[name] = append(byName[name], c)
+		}
+	}
+	for name, same := range byName {
+		merged[name] = join(name, same)
+	}
+	return merged
+}
+
+// withAll joins what parts say of one child.
+func withAll(same []child) (c child) {
+	var sure, partial []*subschema
+	for _, own := range same {
+		c.required, c.owners = c.required || own.required, append(c.owners, own.owners...)
+		if own.schema != nil && own.partial {
+			partial = append(partial, own.schema)
+		} else if own.schema != nil {
+			sure = append(sure, own.schema)
+		}
+	}
+	switch {
+	case sure != nil && partial != nil:
+		c.schema = joined("allOf", append(sure, joined("anyOf", append(partial, anything)...))...)
+	case sure != nil:
+		c.schema = joined("allOf", sure...)
+	case partial != nil:
+		c.schema, c.partial = joined("anyOf", partial...), true
+	}
+	return c
+}
+
+func (f *family) ofAlternatives(choices []edge) children {
+	var all []children
+	objects, arrays := 0, 0
+	for _, e := range choices {
+		k := f.kinds.of(e.to)
+		if k&kindObject != 0 {
+			objects++
+		}
+		if k&kindArray != 0 {
+			arrays++
+		}
+		all = append(all, f.of(e.to))
+	}
+	return f.merge(all, func(name string, same []child) (c child) {
+		var schemas []*subschema
+		required, could := 0, objects
+		if strings.HasPrefix(name, "[") {
+			could = arrays
+		}
+		for _, own := range same {
+			c.partial, c.owners = c.partial || own.partial, append(c.owners, own.owners...)
+			if own.required {
+				required++
+			}
+			if own.schema != nil {
+				schemas = append(schemas, own.schema)
+			}
+		}
+		if c.required = required > 0 && required >= could; schemas != nil {
+			c.schema, c.partial = joined("anyOf", schemas...), c.partial || len(schemas) < could
+		}
+		return c
+	})
+}
