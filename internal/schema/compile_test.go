@@ -255,6 +255,12 @@ func TestLargeFilesAreSearchedWhole(t *testing.T) {
 	}
 }
 
+func TestAnOlderYAMLWarns(t *testing.T) {
+	if raw, got, err := FromText([]byte("%YAML 1.1\n---\na: yes"), true); string(raw) != `{"a":"yes"}` || len(got) != 1 {
+		t.Errorf("%s, %q, %v", raw, got, err)
+	}
+}
+
 func TestAMergeThatLosesFieldsWarns(t *testing.T) {
 	const base = "base: &base\n  properties: &fields {id: {type: string}}\nE:\n  <<: *base\n  properties: "
 	for own, want := range map[string]string{

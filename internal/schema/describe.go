@@ -57,7 +57,8 @@ func (d *describer) descriptionOf(s *subschema) (text string) {
 		for _, e := range s.under("$ref", "allOf") {
 			visit(e.to, always)
 		}
-		choices := slices.DeleteFunc(s.under("anyOf", "oneOf"), func(e edge) bool { return d.kinds.of(e.to) == kindNull })
+		isNull := func(e edge) bool { return d.kinds.of(e.to) == kindNull }
+		choices := slices.DeleteFunc(s.under("anyOf", "oneOf"), isNull)
 		for _, e := range choices {
 			visit(e.to, always && len(choices) == 1)
 		}

@@ -49,7 +49,10 @@ func FromText(text []byte, isYAML bool) (_ json.RawMessage, warnings []string, _
 	if err := c.write(docs[0], 0); err != nil {
 		return nil, nil, err
 	}
-	return c.out, lintMerges(c.replaced), nil
+	if warnings = lintMerges(c.replaced); olderYAML.Match(text) {
+		warnings = append(warnings, "it is read as YAML 1.2, where yes, no, on and off are text")
+	}
+	return c.out, warnings, nil
 }
 
 // converter writes YAML as JSON.
@@ -145,7 +148,7 @@ func (c *converter) fieldsOf(n *yaml.Node, depth int) (fields []*yaml.Node, _ er
 	return fields, nil
 }
 
-var yamlVersion = regexp.MustCompile(`(?m)^%YAML 1\.2`)
+var yamlVersion, olderYAML = regexp.MustCompile(`(?m)^%YAML 1\.2`), regexp.MustCompile(`(?m)^%YAML 1\.1`)
 
 var (
 	// These are the numbers of YAML 1.2. People also group digits with _, as 1.1 allows.
