@@ -65,8 +65,9 @@ func (m *metered) lacksRequired(s *jsonschema.Schema, v value) bool {
 // holds applies the subschema of if, not or contains. One that fails excuses no spelling, but may fail because of one.
 func (m *metered) holds(ctx *jsonschema.ValidatorContext, s *jsonschema.Schema, v value) bool {
 	first := len(m.misspelt.notes)
+	m.misspelt.attempts++
 	err := ctx.Validate(s, v, nil)
-	if err != nil && m.misspelt.isExcusing() {
+	if m.misspelt.attempts--; err != nil && m.misspelt.isExcusing() {
 		m.forgetSpellings(first, len(m.misspelt.notes))
 	}
 	return err == nil

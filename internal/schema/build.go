@@ -71,7 +71,7 @@ func (b *builder) file(compiled *jsonschema.Schema) (*File, error) {
 			} else if (e.keyword == "additionalProperties" || e.keyword == "unevaluatedProperties") &&
 				e.to.Bool != nil && !*e.to.Bool && !s.hasPatterns(hasPatterns) {
 				s.edges[i].to = noOtherField
-			} else if e.keyword == "anyOf" || e.keyword == "oneOf" {
+			} else if e.keyword == "anyOf" || e.keyword == "oneOf" || e.keyword == "if" || e.keyword == "not" {
 				e.to.resolved().isChoice = e.to.resolved().Bool == nil
 			}
 		}

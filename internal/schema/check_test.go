@@ -124,6 +124,8 @@ func TestViolations(t *testing.T) {
 			`{"N":1}`, "json: /N differs only in case from n" + someReaders},
 		{`{"not":{"properties":{"n":{}},"additionalProperties":false}}`, `{"N":1}`,
 			"json: /N differs only in case from n" + someReaders},
+		{`{"not":{"anyOf":[{"properties":{"r":{"const":1}}},{"properties":{"r":{"const":2}}}]}}`, `{"r":0,"R":1}`,
+			"json: /R differs only in case from r" + someReaders},
 		{`{"if":{"const":0},"then":false}`, `0`, "not: the data is excluded by #/properties/E/then"},
 		{`{"dependentSchemas":{"a":{"required":["x"]},"b":{"required":["y"]}}}`, `{"a":1,"b":1}`, "required: /x is required"},
 		{`{"oneOf":[{"properties":{"c":{"enum":[1,2]},"k":{"const":"a"}}},{"properties":{"k":{"const":"b"}}}]}`,

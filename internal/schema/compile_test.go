@@ -312,6 +312,11 @@ func TestADescriptionHoldsForAllAlternatives(t *testing.T) {
 		{either(needs("a"), needs("b")), "r: object false; r.a: anything false; r.b: anything false"},
 		{`{"properties":{"r":{"type":"string"}},"anyOf":[{"properties":{"r":{"const":"x"}}},{}]}`, "r: string false"},
 		{`{"properties":{"r":{"anyOf":[{"const":"x"},{"allOf":[{"type":"string"},{"minLength":1}]}]}}}`, "r: string false"},
+		{`{"anyOf":[{"items":{"type":"integer"}},{"items":{}}]}`, "[]: anything false"},
+		{`{"patternProperties":{"^x":{}},"additionalProperties":{"type":"integer"}}`, "*: anything false"},
+		{`{"oneOf":[{"not":{},` + needs("a")[1:] + `,` + needs("b") + `]}`, "b: anything true"},
+		{`{"oneOf":[` + base + `,{"properties":{"args":{"items":{"$ref":"#/properties/E"}}}}]}`,
+			`args: anything false; args[]: anything false; k: string ("a", "b", "c") false`},
 		{`{"items":` + derived("a") + `}`, `[]: object false; [].k: string ("a") true`},
 		{`{"oneOf":[` + derived("a") + `,` + derived("b") + `,{"type":"null"}]}`, `k: string ("a", "b") true`},
 	} {
@@ -321,6 +326,15 @@ func TestADescriptionHoldsForAllAlternatives(t *testing.T) {
 		}
 		if strings.Join(got, "; ") != c[1] {
 			t.Errorf("%s: %q, want %q", c[0], got, c[1])
+		}
+	}
+}
+
+func TestAUnionIsNotDescribedByOneAlternative(t *testing.T) {
+	for other, want := range map[string]string{"By card.": "By card.", "With points.": ""} {
+		f := mustCompile(t, fileOf(`{"anyOf":[{"description":"By card."},{"description":"`+other+`"},{"type":"null"}]}`))
+		if got := f.Describe()[0].Description; got != want {
+			t.Errorf("beside %q: %q", other, got)
 		}
 	}
 }

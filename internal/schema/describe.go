@@ -24,7 +24,8 @@ func (f *File) Describe() []api.EventSchema {
 	}
 	for i, name := range sortedKeys(f.types) {
 		room := max(left, 0) / min(len(f.types)-i, 8) // so that one large type leaves some for the others
-		d := describer{kinds: known, left: room, event: api.EventSchema{Name: name}, domains: map[*subschema]domain{}}
+		d := describer{kinds: known, left: room, event: api.EventSchema{Name: name}}
+		d.domains, d.remarks = map[*subschema]domain{}, map[*subschema]remark{}
 		if s := joined("allOf", f.types[name]...); room > 2*maxDescription {
 			d.event.Kind, d.event.Description = d.kindOf(s), d.descriptionOf(s)
 			d.left -= len(d.event.Kind) + len(d.event.Description)
@@ -42,31 +43,51 @@ type describer struct {
 	event   api.EventSchema
 	kinds   kindsCache
 	domains map[*subschema]domain
+	remarks map[*subschema]remark
 	left    int // bytes; each subschema that it looks at counts too
 }
 
-// descriptionOf returns the first description among the parts and alternatives.
-func (d *describer) descriptionOf(s *subschema) (text string) {
-	seen, deprecated := map[*subschema]bool{}, false
-	var visit func(s *subschema, always bool)
-	visit = func(s *subschema, always bool) {
-		if d.left -= 1 + len(s.edges)/4; seen[s] || d.left < 0 {
-			return
-		}
-		seen[s], text, deprecated = true, cmp.Or(text, s.Description), deprecated || always && s.Deprecated
-		for _, e := range s.under("$ref", "allOf") {
-			visit(e.to, always)
-		}
-		isNull := func(e edge) bool { return d.kinds.of(e.to) == kindNull }
-		choices := slices.DeleteFunc(s.under("anyOf", "oneOf"), isNull)
-		for _, e := range choices {
-			visit(e.to, always && len(choices) == 1)
-		}
+// remark is what a file says of a value in words.
+type remark struct {
+	text       string
+	deprecated bool
+}
+
+// remarkOf returns the first description among the parts. That of an alternative counts if all have the same.
+func (d *describer) remarkOf(s *subschema) remark {
+	r, known := d.remarks[s]
+	if d.left--; known || d.left < 0 {
+		return r
 	}
-	if visit(s, true); deprecated {
-		text = strings.TrimSpace("Deprecated. " + text)
+	r = remark{shorten(s.Description, maxDescription), s.Deprecated}
+	add := func(other remark) { r = remark{cmp.Or(r.text, other.text), r.deprecated || other.deprecated} }
+	for _, e := range s.under("$ref", "allOf") {
+		add(d.remarkOf(e.to))
 	}
-	return shorten(text, maxDescription)
+	var common *remark
+	for _, e := range s.under("anyOf", "oneOf") {
+		if e.to == anything || d.kinds.of(e.to) == kindNull {
+			continue
+		}
+		own := d.remarkOf(e.to)
+		if common = cmp.Or(common, &own); common.text != own.text {
+			common.text = ""
+		}
+		common.deprecated = common.deprecated && own.deprecated
+	}
+	if common != nil {
+		add(*common)
+	}
+	d.remarks[s] = r
+	return r
+}
+
+func (d *describer) descriptionOf(s *subschema) string {
+	r := d.remarkOf(s)
+	if r.deprecated {
+		return strings.TrimSpace("Deprecated. " + r.text)
+	}
+	return r.text
 }
 
 // domain is what a subschema admits: some values, and every value of some JSON types.
@@ -112,11 +133,13 @@ func (d *describer) domainOf(s *subschema) domain {
 func (d *describer) both(a, b domain) (x domain) {
 	if a.whole == anyKind && a.formats == nil {
 		return b
+	} else if b.whole == anyKind && b.formats == nil {
+		return a
 	}
 	x.whole = a.whole & b.whole
 	x.formatted = (a.formatted | b.formatted) & x.whole
 	x.addFormats(slices.Concat(a.formats, b.formats))
-	if d.left -= 1 + (len(a.values.list)+len(b.values.list))/2; d.left >= 0 {
+	if d.left -= 2 + 3*(len(a.values.list)+len(b.values.list)); d.left >= 0 {
 		x.values.add(slices.DeleteFunc(slices.Concat(a.values.list, b.values.list),
 			func(m member) bool { return !a.admits(m) || !b.admits(m) })...)
 	}
@@ -129,7 +152,7 @@ func (d *describer) either(choices []edge) (x domain) {
 		own := d.domainOf(e.to)
 		x.whole, plain = x.whole|own.whole, plain|own.whole&^own.formatted
 		x.addFormats(own.formats)
-		if d.left -= 1 + len(own.values.list)/2; d.left >= 0 {
+		if d.left -= 2 + 2*len(own.values.list); d.left >= 0 {
 			x.values.add(own.values.list...)
 		}
 	}
@@ -162,12 +185,17 @@ func (d *describer) kindOf(s *subschema) string {
 
 // fields adds the fields and items of a value. above has the subschemas through which it was reached.
 func (d *describer) fields(path string, s *subschema, above []*subschema) {
-	all := (&family{d, above, map[*subschema]children{}}).of(s)
-	d.event.Cut = d.event.Cut || d.left < 0
+	f := family{describer: d, above: above, known: map[*subschema]children{}}
+	all := f.of(s)
+	if d.event.Cut = d.event.Cut || d.left < 0; f.isRecursive {
+		return
+	}
 	for _, name := range sortedKeys(all) {
 		c := all[name]
 		if c.schema == nil {
 			continue
+		} else if c.partial && (c.required || name[0] == '[') { // an alternative has it without any rule
+			c.schema = joined("anyOf", c.schema, anything)
 		}
 		field := api.FieldSchema{
 			Path: strings.TrimPrefix(path+shorten(name, 80), "."), Kind: d.kindOf(c.schema),

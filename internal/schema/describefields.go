@@ -23,16 +23,20 @@ type children map[string]child
 // family finds the children of one value.
 type family struct {
 	*describer
-	above []*subschema // the owners through which the value was reached; one that comes again is recursive
+	above []*subschema // the owners through which the value was reached
 	known map[*subschema]children
+	// The value has a part from above, whose children are listed there. The others alone would mislead.
+	isRecursive bool
 }
+
+var noKeywords = new(jsonschema.Schema)
 
 // joined returns a subschema that has the others under allOf or anyOf.
 func joined(keyword string, all ...*subschema) *subschema {
 	if len(all) == 1 {
 		return all[0]
 	}
-	s := &subschema{Schema: new(jsonschema.Schema), kinds: anyKind, asserts: []string{keyword}}
+	s := &subschema{Schema: noKeywords, kinds: anyKind, asserts: []string{keyword}}
 	for _, to := range all {
 		s.edges = append(s.edges, edge{keyword: keyword, to: to})
 	}
@@ -40,20 +44,29 @@ func joined(keyword string, all ...*subschema) *subschema {
 }
 
 func (f *family) of(s *subschema) children {
-	if found, is := f.known[s]; is || f.left < 0 || slices.Contains(f.above, s) {
+	f.left -= 1 + len(f.above)/64
+	f.isRecursive = f.isRecursive || slices.Contains(f.above, s)
+	if found, is := f.known[s]; is || f.left < 0 || f.isRecursive {
 		return found
 	}
-	f.left -= 1 + (len(s.edges)+len(s.Required))/4
-	parts := []children{ownChildren(s)}
+	parts := []children{f.own(s)}
 	for _, e := range s.under("$ref", "allOf") {
 		parts = append(parts, f.of(e.to))
 	}
 	parts = append(parts, f.ofAlternatives(s.under("anyOf")), f.ofAlternatives(s.under("oneOf")))
-	f.known[s] = f.merge(parts, func(_ string, same []child) child { return withAll(same) })
+	if parts = slices.DeleteFunc(parts, func(c children) bool { return len(c) == 0 }); len(parts) == 1 {
+		f.known[s] = parts[0]
+	} else {
+		f.known[s] = f.merge(parts, func(_ string, same []child) child { return withAll(same) })
+	}
 	return f.known[s]
 }
 
-func ownChildren(s *subschema) children {
+// charge pays for a child in a map, with what is built for it.
+func (f *family) charge(name string, c child) { f.left -= 8 + len(name)/32 + len(c.owners)/4 }
+
+func (f *family) own(s *subschema) children {
+	f.left -= 4 + len(s.edges)
 	own, index := children{}, 0
 	var others []*subschema
 	add := func(name string, to *subschema) {
@@ -66,20 +79,23 @@ func ownChildren(s *subschema) children {
 		case e.keyword == "prefixItems":
 			add(fmt.Sprintf("[%d]", index), e.to)
 			index++
-		case e.to.isAnything() || e.to.isNothing():
-		case e.keyword == "items":
+		case e.to.isNothing():
+		case e.keyword == "items" && !e.to.isAnything():
 			add("[]", e.to)
 		case e.keyword == "additionalProperties" || e.keyword == "patternProperties":
 			others = append(others, e.to)
 		}
 	}
-	if others != nil {
+	if slices.ContainsFunc(others, func(s *subschema) bool { return !s.isAnything() }) {
 		add(".*", joined("anyOf", others...))
 	}
 	for _, name := range s.Required {
 		c := own["."+name]
 		c.required = true
 		own["."+name] = c
+	}
+	for name, c := range own {
+		f.charge(name, c)
 	}
 	return own
 }
@@ -88,11 +104,10 @@ func ownChildren(s *subschema) children {
 func (f *family) merge(all []children, join func(name string, same []child) child) children {
 	byName, merged := map[string][]child{}, children{}
 	for _, some := range all {
-		if f.left -= len(some) / 2; f.left < 0 {
-			return nil
-		}
 		for name, c := range some {
-			f.left -= len(c.owners) / 8
+			if f.charge(name, c); f.left < 0 {
+				return nil
+			}
 			byName[name] = append(byName[name], c)
 		}
 	}
@@ -135,7 +150,9 @@ func (f *family) ofAlternatives(choices []edge) children {
 		if k&kindArray != 0 {
 			arrays++
 		}
-		all = append(all, f.of(e.to))
+		if k&(kindObject|kindArray) != 0 {
+			all = append(all, f.of(e.to))
+		}
 	}
 	return f.merge(all, func(name string, same []child) (c child) {
 		var schemas []*subschema

@@ -282,10 +282,12 @@ func (g *guard) check(v value) error {
 				wrong.edge = &g.tags[i]
 			}
 		}
+		if wrong.edge == nil || g.misspelt.attempts > 0 {
+			g.checkSpellings(fields)
+		}
 		if wrong.edge != nil {
 			return wrong
 		}
-		g.checkSpellings(fields)
 	}
 	g.meter.charge(work + g.inPlace*g.visit + len(g.asserts)*g.visit/8)
 	if text, is := v.(string); is && g.checked != nil {

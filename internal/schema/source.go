@@ -148,7 +148,7 @@ func (c *converter) fieldsOf(n *yaml.Node, depth int) (fields []*yaml.Node, _ er
 	return fields, nil
 }
 
-var yamlVersion, olderYAML = regexp.MustCompile(`(?m)^%YAML 1\.2`), regexp.MustCompile(`(?m)^%YAML 1\.1`)
+var yamlVersion, olderYAML = regexp.MustCompile(`(?m)^%YAML +1\.2`), regexp.MustCompile(`(?m)^%YAML +1\.1`)
 
 var (
 	// These are the numbers of YAML 1.2. People also group digits with _, as 1.1 allows.
@@ -170,8 +170,9 @@ func numberOf(text string) string {
 
 func (c *converter) scalar(n *yaml.Node) error {
 	tag, number := n.ShortTag(), numberOf(n.Value)
+	isHuge := len(number) > 18 || strings.ContainsAny(number, "eE")
 	switch isNumber := tag == "!!int" || tag == "!!float"; {
-	case number != "" && (isNumber || n.Style == 0): // the library takes a very large one for text
+	case number != "" && (isNumber || n.Style == 0 && isHuge): // the library takes that for text
 		c.out = append(c.out, number...)
 	case isNumber && notFinite.MatchString(n.Value):
 		return fmt.Errorf("line %d: JSON has no value %.40s", n.Line, n.Value)

@@ -66,6 +66,8 @@ func (x *spellings) describes(name string) bool {
 type misspellings struct {
 	notes []misspelling                 // of the validation that runs
 	meant map[uintptr]map[string]string // the result of the first, by object and name
+	// attempts counts the enclosing subschemas of if, not and contains, where a wrong tag does not refuse the event.
+	attempts int
 }
 
 type misspelling struct {

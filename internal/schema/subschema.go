@@ -26,7 +26,7 @@ type subschema struct {
 	// The library copies a value's names for it, since it or a subschema around it asks which are unevaluated.
 	isTracked bool
 	isTop     bool // its properties are event types
-	isChoice  bool // it is an alternative of anyOf or oneOf
+	isChoice  bool // it is under anyOf, oneOf, if or not, so its tags are checked first
 }
 
 // edge leads to a subschema.

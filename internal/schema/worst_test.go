@@ -64,6 +64,9 @@ func worstCases() []worstCase {
 			orderOf(13_500), ""},
 		{"an order among alternatives", fileOf(`{"oneOf":[` + order + `,` +
 			numbered(`{"required":["k%d"],"allOf":[`+order+`]}`, 10) + `]}`), orderOf(5000), ""},
+		{"recursive conditions", withDefs(`"a":{"allOf":[` +
+			numbered(`{"if":{"properties":{"k":{"const":%d},"c":`+self+`}},"then":{}}`, 2) + `]}`),
+			strings.Repeat(`{"k":0,"c":`, 40) + "1" + strings.Repeat("}", 40), ""},
 		{"base64 of 1 MB", fileOf(`{"pattern":"^$|^(?:[0-9a-zA-Z+/]{4})*(?:[0-9a-zA-Z+/]{2}==|[0-9a-zA-Z+/]{3}=)?$"}`), text, ""},
 		{"a lookbehind", fileOf(`{"pattern":"^[a-z ]+(?<!\\s)$"}`), text[:400_000] + `"`, ""},
 		{"a large tag", withDefs(`"a":{"oneOf":[` + repeated(`{"properties":{"k":{"$ref":"#/$defs/b"}}}`, 1400) +
@@ -119,6 +122,29 @@ func TestWorstCases(t *testing.T) {
 		// Much of what is allocated is garbage at once.
 		if used := (after.TotalAlloc - before.TotalAlloc) >> 20; got != c.rule || used > 100 {
 			t.Errorf("%s: %q, want %q; it has allocated %d MiB", c.name, got, c.rule, used)
+		}
+	}
+}
+
+func TestWorstDescriptions(t *testing.T) {
+	union := func(part string, n int) string {
+		return withDefs(`"a":{"anyOf":[` + repeated(`{"$ref":"#/$defs/b","allOf":[{"$ref":"#/$defs/c"}]}`, n) +
+			`]},"b":` + part + `,"c":` + part)
+	}
+	for name, file := range map[string]string{
+		"fields":   union(`{"properties":{`+numbered(`"%d":{}`, 500)+`}}`, 700),
+		"required": union(`{"required":[`+numbered(`"%d"`, 10_000)+`]}`, 100),
+		"values":   union(`{"enum":[`+numbered(`%d`, 10_000)+`]}`, 100),
+		"a long name": withDefs(`"a":{"properties":{` + numbered(`"%d":{"$ref":"#/$defs/b"}`, 1000) +
+			`}},"b":{"required":["` + strings.Repeat("k", 400_000) + `"]}`),
+	} {
+		f := mustCompile(t, file)
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		f.Describe()
+		runtime.ReadMemStats(&after)
+		if used := (after.TotalAlloc - before.TotalAlloc) >> 20; used > 64 {
+			t.Errorf("%s: it has allocated %d MiB", name, used)
 		}
 	}
 }
