@@ -477,5 +477,16 @@ func TestAConsumerThatIsNotRegisteredYet(t *testing.T) {
 	s.Must(s.Cl.FinishUpgrade(e2e.Patiently(t), api.FinishUpgradeRequest{}))
 	s.Must(s.Cl.EraseStore(e2e.Patiently(t), "t-0", api.StoreEraseRequest{}))
 	s.Create("t-1", api.StoreOptions{})
-	l.gets("t-0/$dropped", "t-1/1")
+	// The notice may wait for ack_wait_ms, after which an event that is not acknowledged would come again.
+	var got []string
+	testcluster.Eventually(t, "the notice and the event", func() error {
+		for _, e := range l.fetch(500).Events {
+			l.ack(e)
+			got = append(got, fmt.Sprint(e.Store, " ", e.Position, " ", e.Type == "$dropped"))
+		}
+		if slices.Sort(got); !slices.Equal(got, []string{"t-0 0 true", "t-1 1 false"}) {
+			return fmt.Errorf("got %q", got)
+		}
+		return nil
+	})
 }
