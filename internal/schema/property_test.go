@@ -114,28 +114,32 @@ func seeds(f *testing.F, n uint64) {
 	}
 }
 
-// The guards change no verdict of the library, and every refusal has words.
-func FuzzGuardsAgreeWithTheLibrary(f *testing.F) {
+// fuzzFiles calls check with random files that compile. Only one that refers to itself may be refused.
+func fuzzFiles(f *testing.F, check func(t *testing.T, d dice, text string, file *File)) {
 	seeds(f, 20)
 	f.Fuzz(func(t *testing.T, seed uint64) {
 		d := dice{rand.New(rand.NewPCG(seed, 0))}
 		for range 40 {
 			text := textOf(d.file())
-			file, err := Compile([]byte(text))
-			if err != nil {
-				if !strings.Contains(err.Description, "refers to itself") {
-					t.Fatal(text, err)
-				}
-				continue
+			if file, err := Compile([]byte(text)); err == nil {
+				check(t, d, text, file)
+			} else if !strings.Contains(err.Description, "refers to itself") {
+				t.Fatal(text, err)
 			}
-			library := plain(t, text)
-			file.Describe()
-			for range 30 {
-				v := d.value(3)
-				got, want := verdict(file, "E", textOf(v)), library.Validate(v)
-				if (got == "") != (want == nil) || strings.HasPrefix(got, "cost") || strings.HasPrefix(got, "schema") {
-					t.Fatalf("%s against %s: %q, and the library has %v", textOf(v), text, got, want)
-				}
+		}
+	})
+}
+
+// The guards change no verdict of the library, and every refusal has words.
+func FuzzGuardsAgreeWithTheLibrary(f *testing.F) {
+	fuzzFiles(f, func(t *testing.T, d dice, text string, file *File) {
+		library := plain(t, text)
+		file.Describe()
+		for range 30 {
+			v := d.value(3)
+			got, want := verdict(file, "E", textOf(v)), library.Validate(v)
+			if (got == "") != (want == nil) || strings.HasPrefix(got, "cost") || strings.HasPrefix(got, "schema") {
+				t.Fatalf("%s against %s: %q, and the library has %v", textOf(v), text, got, want)
 			}
 		}
 	})
@@ -143,19 +147,13 @@ func FuzzGuardsAgreeWithTheLibrary(f *testing.F) {
 
 // A check takes the same work and has the same verdict each time, so that schema check can predict an append.
 func FuzzChecksAreRepeatable(f *testing.F) {
-	seeds(f, 20)
-	f.Fuzz(func(t *testing.T, seed uint64) {
-		d := dice{rand.New(rand.NewPCG(seed, 0))}
-		for range 40 {
-			text := textOf(d.file())
-			file, err := Compile([]byte(text))
-			for i := 0; i < 30 && err == nil; i++ {
-				data := []byte(strings.ReplaceAll(textOf(d.value(3)), `"c":`, pick(d, `"c":`, `"A":`)))
-				var first, second Checker
-				a, b := first.Check(file, "E", data, false), second.Check(file, "E", data, false)
-				if (a == nil) != (b == nil) || first.work != second.work {
-					t.Fatalf("%s against %s: %v for %d, then %v for %d", data, text, a, first.work, b, second.work)
-				}
+	fuzzFiles(f, func(t *testing.T, d dice, text string, file *File) {
+		for range 30 {
+			data := []byte(strings.ReplaceAll(textOf(d.value(3)), `"c":`, pick(d, `"c":`, `"A":`)))
+			var first, second Checker
+			a, b := first.Check(file, "E", data, false), second.Check(file, "E", data, false)
+			if (a == nil) != (b == nil) || first.work != second.work {
+				t.Fatalf("%s against %s: %v for %d, then %v for %d", data, text, a, first.work, b, second.work)
 			}
 		}
 	})
