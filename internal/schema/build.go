@@ -336,6 +336,13 @@ func (s *subschema) mergeLiterals() {
 const topHint = `the top of the file must be an object whose properties are the event types, as in ` +
 	`{"properties": {"OrderPlaced": {…}}}`
 
+// otherTypes are the rules that a part of the top has for event types, apart from those under their names.
+type otherTypes struct {
+	named    map[string]*jsonschema.Schema
+	patterns []edge
+	rest     *subschema // for the types that it neither names nor matches; may be nil
+}
+
 // envelope builds the top of a file, against which an event is checked as {type: data}.
 type envelope struct {
 	*builder
@@ -359,6 +366,10 @@ func (x *envelope) copyOf(s *subschema) *subschema {
 	c := new(*s)
 	c.Schema, c.edges, c.isChoice = new(*s.Schema), slices.Clone(s.edges), false
 	c.Required, c.isTop, x.copies[s] = nil, true, c
+	o := otherTypes{s.Properties, s.under("patternProperties"), s.child("additionalProperties")}
+	if o.patterns != nil || o.rest != nil {
+		x.file.others = append(x.file.others, o)
+	}
 	for i, e := range c.edges {
 		switch {
 		case e.inPlace():

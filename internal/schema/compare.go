@@ -27,16 +27,11 @@ func Compare(old, next *File) (breaks []string) {
 // compareWithin runs a comparison until it has done so much work.
 func compareWithin(work int64, run func(*comparison)) (c *comparison, finished bool) {
 	c = &comparison{
-		meter: &meter{used: maxWork - work, next: maxWork}, kinds: kindsCache{}, tags: map[*subschema]tagSet{},
+		meter: &meter{used: maxWork - work, next: maxWork}, kinds: admittedKinds(),
 		defaults: map[*subschema]*valueSet{}, done: map[compared]bool{},
 	}
-	defer func() {
-		if failure := recover(); failure != nil && failure != (outOfWork{}) {
-			panic(failure)
-		}
-	}()
-	run(c)
-	return c, true
+	c.tags = summary[tagSet]{own: ownTags, both: c.addTags, either: c.commonTags}
+	return c, withinWork(func() { run(c) })
 }
 
 // firstOf shortens a list of breaks for a reply.
@@ -77,8 +72,8 @@ type compared struct {
 
 type comparison struct {
 	meter    *meter
-	kinds    kindsCache
-	tags     map[*subschema]tagSet
+	kinds    *summary[kinds]
+	tags     summary[tagSet]
 	defaults map[*subschema]*valueSet
 	done     map[compared]bool
 	order    []compared // of done

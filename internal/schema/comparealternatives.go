@@ -1,6 +1,7 @@
 package schema
 
 import (
+	"maps"
 	"slices"
 
 	"github.com/santhosh-tekuri/jsonschema/v6"
@@ -22,7 +23,7 @@ func (c *comparison) asAlternative(s, other *subschema) *subschema {
 	}
 	// A discriminator is required around the union. That is no change if s requires it.
 	required := slices.DeleteFunc(slices.Clone(other.Required),
-		func(name string) bool { return !c.tagsOf(s).required[name] })
+		func(name string) bool { return !c.tags.of(s).required[name] })
 	return &subschema{
 		Schema: &jsonschema.Schema{Required: required}, asserts: other.asserts, kinds: anyKind, declared: anyKind,
 		edges: []edge{{keyword: keyword, to: s}},
@@ -57,7 +58,7 @@ func (c *comparison) alternatives(p pair, at spot, keyword string) {
 	isTold := func(a, b edge) bool {
 		return c.differ(a.to, b.to, kinds, func(tag string) bool {
 			return required[tag] ||
-				c.tagsOf(b.to.resolved()).required[tag]
+				c.tags.of(b.to.resolved()).required[tag]
 		})
 	}
 	distinct := true
@@ -125,7 +126,7 @@ func (c *comparison) differ(a, b *subschema, among kinds, counts func(tag string
 	if common == 0 || a.values != nil && b.values != nil && !c.overlap(a.values, b.values) {
 		return true
 	}
-	own, theirs := c.tagsOf(a), c.tagsOf(b)
+	own, theirs := c.tags.of(a), c.tags.of(b)
 	for name, values := range own.values {
 		c.meter.charge(workPerField)
 		if common == kindObject && theirs.values[name] != nil && !c.overlap(values, theirs.values[name]) &&
@@ -142,45 +143,33 @@ type tagSet struct {
 	required map[string]bool
 }
 
-func (c *comparison) tagsOf(s *subschema) tagSet {
-	tags, known := c.tags[s]
-	if known {
-		return tags
-	}
-	tags = tagSet{map[string]*valueSet{}, setOf(s.Required)}
-	merge := func(other tagSet) {
-		c.meter.charge(2 * workPerField * (1 + len(other.values) + len(other.required)))
-		for name, values := range other.values {
-			if own := tags.values[name]; own == nil || len(values.list) < len(own.list) {
-				tags.values[name] = values
-			}
-		}
-		for name := range other.required {
-			tags.required[name] = true
-		}
-	}
+func ownTags(s *subschema) tagSet {
+	tags := tagSet{map[string]*valueSet{}, setOf(s.Required)}
 	for _, e := range s.tags() {
 		tags.values[e.name] = e.to.values
 	}
-	for _, e := range s.under("$ref", "allOf") {
-		merge(c.tagsOf(e.to))
-	}
-	for _, keyword := range []string{"anyOf", "oneOf"} {
-		if choices := s.under(keyword); choices != nil {
-			merge(c.commonTags(choices))
+	return tags
+}
+
+// addTags changes and returns tags.
+func (c *comparison) addTags(tags, other tagSet) tagSet {
+	c.meter.charge(2 * workPerField * (1 + len(other.values) + len(other.required)))
+	for name, values := range other.values {
+		if own := tags.values[name]; own == nil || len(values.list) < len(own.list) {
+			tags.values[name] = values
 		}
 	}
-	c.tags[s] = tags
+	maps.Copy(tags.required, other.required)
 	return tags
 }
 
 // commonTags returns what holds for each of the alternatives.
 func (c *comparison) commonTags(choices []edge) tagSet {
-	first, common := c.tagsOf(choices[0].to), tagSet{map[string]*valueSet{}, map[string]bool{}}
+	first, common := c.tags.of(choices[0].to), tagSet{map[string]*valueSet{}, map[string]bool{}}
 	for name := range first.values {
 		all, isRequired := new(valueSet), true
 		for _, e := range choices {
-			tags := c.tagsOf(e.to)
+			tags := c.tags.of(e.to)
 			if c.meter.charge(workPerValue); all != nil && tags.values[name] != nil {
 				c.meter.charge(workPerValue * len(tags.values[name].list))
 				all.add(tags.values[name].list...)

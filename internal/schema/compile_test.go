@@ -232,6 +232,10 @@ func TestFromText(t *testing.T) {
 		"a: {<<: {b: 1}, <<: {b: 2}}":              "line 1: << is given twice",
 		"maximum: .inf":                            "line 1: JSON has no value .inf",
 		"a: !include other.yml":                    "line 1: the tag !include is not supported",
+		"a: !include {file: b.yml}":                "line 1: the tag !include is not supported",
+		"a: {<<: !omit {b: 1}}":                    "line 1: the tag !omit is not supported",
+		"enum: !flatten [[a], [b]]":                "line 1: the tag !flatten is not supported",
+		"a: !!map {b: !!seq [1]}":                  `{"a":{"b":[1]}}`,
 		"a: &a [*a]":                               "it has more than",
 		"a: &a {b: *a, c: *a}\nd: {<<: *a, b: *a}": "it has more than",
 		"a: &a {<<: *a}":                           "it has more than",
@@ -317,6 +321,12 @@ func TestADescriptionHoldsForAllAlternatives(t *testing.T) {
 		{`{"oneOf":[{"not":{},` + needs("a")[1:] + `,` + needs("b") + `]}`, "b: anything true"},
 		{`{"oneOf":[` + base + `,{"properties":{"args":{"items":{"$ref":"#/properties/E"}}}}]}`,
 			`args: anything false; args[]: anything false; k: string ("a", "b", "c") false`},
+		{`{"if":` + needs("a") + `,"then":` + needs("b") + `,"else":{"properties":{"c":{"type":"string"}}}}`,
+			"b: anything false; c: string false"},
+		{`{"required":["a"],"if":{},"then":{"properties":{"a":{"type":"string"}}}}`, "a: anything true"},
+		{`{"dependentSchemas":{"a":` + needs("b") + `}}`, "b: anything false"},
+		{`{"anyOf":[{"properties":{"a":{"type":"string"}}},{"additionalProperties":{"type":"number"}}]}`,
+			"*: number false; a: string or number false"},
 		{`{"items":` + derived("a") + `}`, `[]: object false; [].k: string ("a") true`},
 		{`{"oneOf":[` + derived("a") + `,` + derived("b") + `,{"type":"null"}]}`, `k: string ("a", "b") true`},
 	} {
@@ -326,6 +336,32 @@ func TestADescriptionHoldsForAllAlternatives(t *testing.T) {
 		}
 		if strings.Join(got, "; ") != c[1] {
 			t.Errorf("%s: %q, want %q", c[0], got, c[1])
+		}
+	}
+}
+
+func TestADescriptionHasAllRulesOfTheTop(t *testing.T) {
+	has := func(name string) string { return `{"properties":{"` + name + `":{}}}` }
+	f := mustCompile(t, `{"properties":{"OrderPaid":`+has("own")+`,"Other":{},"Third":{}},"allOf":[{
+		"properties":{"Third":{}},"patternProperties":{"^Order":`+has("matched")+`},
+		"additionalProperties":`+has("rest")+`}]}`)
+	var got []string
+	for _, e := range f.Describe() {
+		for _, field := range e.Fields {
+			got = append(got, e.Name+"."+field.Path)
+		}
+	}
+	if want := []string{"OrderPaid.matched", "OrderPaid.own", "Other.rest"}; !slices.Equal(got, want) {
+		t.Errorf("%q, want %q", got, want)
+	}
+}
+
+func TestADescriptionSaysIfRecursionHidesFields(t *testing.T) {
+	for more, want := range map[string]bool{`{}`: false, `{"properties":{"depth":{}}}`: true} {
+		f := mustCompile(t, withDefs(`"a":{"properties":{"next":{"allOf":[`+more+`,{"$ref":"#/$defs/a"}]}}}`))
+		g := mustCompile(t, withDefs(`"a":{"properties":{"next":{"allOf":[{"$ref":"#/$defs/a"},`+more+`]}}}`))
+		if first, last := f.Describe()[0].Cut, g.Describe()[0].Cut; first != want || last != want {
+			t.Errorf("with %s: %t and %t", more, first, last)
 		}
 	}
 }

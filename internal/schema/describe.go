@@ -18,17 +18,19 @@ const (
 // Describe lists the event types, with their fields.
 func (f *File) Describe() []api.EventSchema {
 	types := make([]api.EventSchema, 0, len(f.types))
-	left, known := maxDescribedBytes, kindsCache{}
+	left, admitted := maxDescribedBytes, admittedKinds()
+	remarks, top := remarksOf(admitted), topRules{file: f, meter: &meter{next: maxWork}}
 	for _, name := range sortedKeys(f.types) {
 		left -= 100 + len(name)
 	}
 	for i, name := range sortedKeys(f.types) {
 		room := max(left, 0) / min(len(f.types)-i, 8) // so that one large type leaves some for the others
-		d := describer{kinds: known, left: room, event: api.EventSchema{Name: name}}
-		d.domains, d.remarks = map[*subschema]domain{}, map[*subschema]remark{}
-		if s := joined("allOf", f.types[name]...); room > 2*maxDescription {
+		d := &describer{kinds: admitted, remarks: remarks, left: room, event: api.EventSchema{Name: name}}
+		d.domains = summary[domain]{own: ownDomain, both: d.both, either: d.either}
+		var s *subschema
+		if room > 2*maxDescription && withinWork(func() { s = top.of(name) }) {
 			d.event.Kind, d.event.Description = d.kindOf(s), d.descriptionOf(s)
-			d.left -= len(d.event.Kind) + len(d.event.Description)
+			d.left -= len(d.event.Kind) + len(d.event.Description) + 8*len(s.edges)
 			d.fields("", s, nil)
 		} else {
 			d.event.Cut = true
@@ -38,12 +40,38 @@ func (f *File) Describe() []api.EventSchema {
 	return types
 }
 
+// topRules finds all that the top of a file applies to an event type.
+type topRules struct {
+	file     *File
+	meter    *meter
+	matchers map[*pattern]*matcher
+}
+
+func (x *topRules) of(typ string) *subschema {
+	rules := slices.Clone(x.file.types[typ])
+	for _, part := range x.file.others {
+		isCovered := part.named[typ] != nil
+		for _, e := range part.patterns {
+			if x.matchers[e.pattern] == nil {
+				put(&x.matchers, e.pattern, newMatcher(e.pattern, x.meter))
+			}
+			if x.meter.charge(workToVisit); x.matchers[e.pattern].MatchString(typ) {
+				rules, isCovered = append(rules, e.to), true
+			}
+		}
+		if x.meter.charge(workToVisit); !isCovered && part.rest != nil {
+			rules = append(rules, part.rest)
+		}
+	}
+	return joined("allOf", rules...)
+}
+
 // describer describes one event type.
 type describer struct {
 	event   api.EventSchema
-	kinds   kindsCache
-	domains map[*subschema]domain
-	remarks map[*subschema]remark
+	kinds   *summary[kinds]
+	remarks *summary[remark]
+	domains summary[domain]
 	left    int // bytes; each subschema that it looks at counts too
 }
 
@@ -53,37 +81,30 @@ type remark struct {
 	deprecated bool
 }
 
-// remarkOf returns the first description among the parts. That of an alternative counts if all have the same.
-func (d *describer) remarkOf(s *subschema) remark {
-	r, known := d.remarks[s]
-	if d.left--; known || d.left < 0 {
-		return r
+// remarksOf summarizes the first description among the parts. That of an alternative counts if all have the same.
+func remarksOf(admitted *summary[kinds]) *summary[remark] {
+	x := &summary[remark]{
+		own:  func(s *subschema) remark { return remark{shorten(s.Description, maxDescription), s.Deprecated} },
+		both: func(a, b remark) remark { return remark{cmp.Or(a.text, b.text), a.deprecated || b.deprecated} },
 	}
-	r = remark{shorten(s.Description, maxDescription), s.Deprecated}
-	add := func(other remark) { r = remark{cmp.Or(r.text, other.text), r.deprecated || other.deprecated} }
-	for _, e := range s.under("$ref", "allOf") {
-		add(d.remarkOf(e.to))
-	}
-	var common *remark
-	for _, e := range s.under("anyOf", "oneOf") {
-		if e.to == anything || d.kinds.of(e.to) == kindNull {
-			continue
+	x.either = func(choices []edge) (common remark) {
+		choices = slices.DeleteFunc(choices, func(e edge) bool { return e.to == anything || admitted.of(e.to) == kindNull })
+		for i, e := range choices {
+			own := x.of(e.to)
+			if i == 0 {
+				common = own
+			} else if common.text != own.text {
+				common.text = ""
+			}
+			common.deprecated = common.deprecated && own.deprecated
 		}
-		own := d.remarkOf(e.to)
-		if common = cmp.Or(common, &own); common.text != own.text {
-			common.text = ""
-		}
-		common.deprecated = common.deprecated && own.deprecated
+		return common
 	}
-	if common != nil {
-		add(*common)
-	}
-	d.remarks[s] = r
-	return r
+	return x
 }
 
 func (d *describer) descriptionOf(s *subschema) string {
-	r := d.remarkOf(s)
+	r := d.remarks.of(s)
 	if r.deprecated {
 		return strings.TrimSpace("Deprecated. " + r.text)
 	}
@@ -108,26 +129,14 @@ func (x *domain) addFormats(formats []string) {
 	}
 }
 
-func (d *describer) domainOf(s *subschema) domain {
-	x, known := d.domains[s]
-	if known {
-		return x
+func ownDomain(s *subschema) domain {
+	switch {
+	case s.values != nil && s.kinds != 0:
+		return domain{values: *s.values}
+	case s.format != "":
+		return domain{whole: s.kinds, formatted: s.kinds, formats: []string{shorten(s.format, 40)}}
 	}
-	if x.whole = s.kinds; s.values != nil && s.kinds != 0 {
-		x.values, x.whole = *s.values, 0
-	} else if s.format != "" {
-		x.formatted, x.formats = s.kinds, []string{shorten(s.format, 40)}
-	}
-	for _, e := range s.under("$ref", "allOf") {
-		x = d.both(x, d.domainOf(e.to))
-	}
-	for _, keyword := range []string{"anyOf", "oneOf"} {
-		if choices := s.under(keyword); choices != nil {
-			x = d.both(x, d.either(choices))
-		}
-	}
-	d.domains[s] = x
-	return x
+	return domain{whole: s.kinds}
 }
 
 func (d *describer) both(a, b domain) (x domain) {
@@ -149,7 +158,7 @@ func (d *describer) both(a, b domain) (x domain) {
 func (d *describer) either(choices []edge) (x domain) {
 	var plain kinds
 	for _, e := range choices {
-		own := d.domainOf(e.to)
+		own := d.domains.of(e.to)
 		x.whole, plain = x.whole|own.whole, plain|own.whole&^own.formatted
 		x.addFormats(own.formats)
 		if d.left -= 2 + 2*len(own.values.list); d.left >= 0 {
@@ -162,7 +171,7 @@ func (d *describer) either(choices []edge) (x domain) {
 
 // kindOf names the JSON types, with the values and formats if they are all that the value can be.
 func (d *describer) kindOf(s *subschema) string {
-	x := d.domainOf(s)
+	x := d.domains.of(s)
 	if d.left < 0 { // x lacks values
 		return d.kinds.of(s).list(false)
 	}
@@ -187,7 +196,7 @@ func (d *describer) kindOf(s *subschema) string {
 func (d *describer) fields(path string, s *subschema, above []*subschema) {
 	f := family{describer: d, above: above, known: map[*subschema]children{}}
 	all := f.of(s)
-	if d.event.Cut = d.event.Cut || d.left < 0; f.isRecursive {
+	if d.event.Cut = d.event.Cut || d.left < 0 || f.isRecursive && len(all) > 0; f.isRecursive {
 		return
 	}
 	for _, name := range sortedKeys(all) {

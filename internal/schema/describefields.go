@@ -45,8 +45,11 @@ func joined(keyword string, all ...*subschema) *subschema {
 
 func (f *family) of(s *subschema) children {
 	f.left -= 1 + len(f.above)/64
-	f.isRecursive = f.isRecursive || slices.Contains(f.above, s)
-	if found, is := f.known[s]; is || f.left < 0 || f.isRecursive {
+	if slices.Contains(f.above, s) {
+		f.isRecursive = true
+		return nil
+	}
+	if found, is := f.known[s]; is || f.left < 0 {
 		return found
 	}
 	parts := []children{f.own(s)}
@@ -54,6 +57,9 @@ func (f *family) of(s *subschema) children {
 		parts = append(parts, f.of(e.to))
 	}
 	parts = append(parts, f.ofAlternatives(s.under("anyOf")), f.ofAlternatives(s.under("oneOf")))
+	for _, e := range s.under("then", "else", "dependentSchemas") {
+		parts = append(parts, f.ofAlternatives([]edge{e, {to: anything}}))
+	}
 	if parts = slices.DeleteFunc(parts, func(c children) bool { return len(c) == 0 }); len(parts) == 1 {
 		f.known[s] = parts[0]
 	} else {
@@ -154,6 +160,7 @@ func (f *family) ofAlternatives(choices []edge) children {
 			all = append(all, f.of(e.to))
 		}
 	}
+	maps := slices.DeleteFunc(slices.Clone(all), func(c children) bool { return c[".*"].schema == nil })
 	return f.merge(all, func(name string, same []child) (c child) {
 		var schemas []*subschema
 		required, could := 0, objects
@@ -170,7 +177,13 @@ func (f *family) ofAlternatives(choices []edge) children {
 			}
 		}
 		if c.required = required > 0 && required >= could; schemas != nil {
-			c.schema, c.partial = joined("anyOf", schemas...), c.partial || len(schemas) < could
+			c.partial = c.partial || len(schemas) < could
+			for _, m := range maps { // where the field is an entry
+				if f.left -= 4; f.left >= 0 && name[0] == '.' && m[name].schema == nil {
+					schemas = append(schemas, m[".*"].schema)
+				}
+			}
+			c.schema = joined("anyOf", schemas...)
 		}
 		return c
 	})

@@ -117,36 +117,14 @@ func isUUID(s string) bool {
 	return true
 }
 
-// kindsCache has the JSON types that subschemas may admit, with all that applies to the same value.
-type kindsCache map[*subschema]kinds
-
-func (c kindsCache) of(s *subschema) kinds {
-	k, known := c[s]
-	if known {
+// admittedKinds summarizes the JSON types that subschemas may admit.
+func admittedKinds() *summary[kinds] {
+	x := &summary[kinds]{own: func(s *subschema) kinds { return s.kinds }, both: func(a, b kinds) kinds { return a & b }}
+	x.either = func(choices []edge) (k kinds) {
+		for _, e := range choices {
+			k |= x.of(e.to)
+		}
 		return k
 	}
-	k = s.kinds
-	for _, e := range s.under("$ref", "allOf") {
-		k &= c.of(e.to)
-	}
-	for _, keyword := range []string{"anyOf", "oneOf"} {
-		var either kinds
-		choices := s.under(keyword)
-		for _, e := range choices {
-			either |= c.of(e.to)
-		}
-		if choices != nil {
-			k &= either
-		}
-	}
-	c[s] = k
-	return k
-}
-
-func (c kindsCache) ofAll(all []*subschema) kinds {
-	k := anyKind
-	for _, s := range all {
-		k &= c.of(s)
-	}
-	return k
+	return x
 }

@@ -66,7 +66,7 @@ func (l *lint) unions(all []union) {
 			choices := u.under("anyOf", "oneOf")
 			selects := choices != nil || u.values != nil
 			for i, e := range choices {
-				selects = selects && c.tagsOf(e.to).values[u.tag] != nil &&
+				selects = selects && c.tags.of(e.to).values[u.tag] != nil &&
 					!slices.ContainsFunc(choices[:i], func(other edge) bool {
 						return !c.differ(e.to, other.to, kindObject, func(tag string) bool { return tag == u.tag })
 					})
@@ -83,7 +83,7 @@ func (l *lint) unions(all []union) {
 // types warns of a file that does not seem to be about event types.
 func (l *lint) types(f *File) {
 	var odd []string
-	known := kindsCache{}
+	known := admittedKinds()
 	for _, name := range sortedKeys(f.types) {
 		k := known.ofAll(f.types[name])
 		if k&kindObject == 0 && k&^kindNull != 0 || slices.Contains(envelopeFields, name) {

@@ -31,6 +31,17 @@ type meter struct {
 
 type outOfWork struct{}
 
+// withinWork reports whether run has finished before its meter ended it.
+func withinWork(run func()) (finished bool) {
+	defer func() {
+		if failure := recover(); failure != nil && failure != (outOfWork{}) {
+			panic(failure)
+		}
+	}()
+	run()
+	return true
+}
+
 func (m *meter) start(g gate) { *m = meter{next: smallWork, gate: g} }
 
 func (m *meter) charge(work int) {

@@ -149,11 +149,11 @@ func (m *metered) attach(c *jsonschema.Schema, e edge, to *jsonschema.Schema) {
 	}
 }
 
-func put[K comparable](m *map[K]*jsonschema.Schema, key K, s *jsonschema.Schema) {
+func put[K comparable, V any](m *map[K]V, key K, value V) {
 	if *m == nil {
-		*m = map[K]*jsonschema.Schema{}
+		*m = map[K]V{}
 	}
-	(*m)[key] = s
+	(*m)[key] = value
 }
 
 // items replaces the library's keyword, which keeps an error for each wrong item.

@@ -74,6 +74,8 @@ func (c *converter) write(n *yaml.Node, depth int) error {
 	}
 	if n.Kind == yaml.ScalarNode {
 		return c.scalar(n)
+	} else if tag := n.ShortTag(); tag != "!!map" && tag != "!!seq" {
+		return errTag(n)
 	}
 	items, brackets := n.Content, "[]"
 	if n.Kind == yaml.MappingNode {
@@ -108,6 +110,8 @@ func (c *converter) fieldsOf(n *yaml.Node, depth int) (fields []*yaml.Node, _ er
 		return nil, errExpands
 	} else if n.Kind != yaml.MappingNode {
 		return nil, fmt.Errorf("line %d: << needs a mapping", n.Line)
+	} else if n.ShortTag() != "!!map" {
+		return nil, errTag(n)
 	}
 	var sources []*yaml.Node
 	has := map[string]*yaml.Node{}
@@ -170,9 +174,8 @@ func numberOf(text string) string {
 
 func (c *converter) scalar(n *yaml.Node) error {
 	tag, number := n.ShortTag(), numberOf(n.Value)
-	isHuge := len(number) > 18 || strings.ContainsAny(number, "eE")
 	switch isNumber := tag == "!!int" || tag == "!!float"; {
-	case number != "" && (isNumber || n.Style == 0 && isHuge): // the library takes that for text
+	case number != "" && (isNumber || n.Style == 0): // the library takes a huge one for text
 		c.out = append(c.out, number...)
 	case isNumber && notFinite.MatchString(n.Value):
 		return fmt.Errorf("line %d: JSON has no value %.40s", n.Line, n.Value)
@@ -188,9 +191,13 @@ func (c *converter) scalar(n *yaml.Node) error {
 	case slices.Contains([]string{"!!str", "!!timestamp", "!!binary", "!!merge"}, tag):
 		c.out = appendString(c.out, n.Value)
 	default:
-		return fmt.Errorf("line %d: the tag %.40s is not supported", n.Line, tag)
+		return errTag(n)
 	}
 	return nil
+}
+
+func errTag(n *yaml.Node) error {
+	return fmt.Errorf("line %d: the tag %.40s is not supported", n.Line, n.ShortTag())
 }
 
 func appendString(out []byte, s string) []byte {

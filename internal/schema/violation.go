@@ -108,7 +108,7 @@ func (f fault) violation(file *File, data value) *Violation {
 			v.Rule = "not"
 		}
 		if n == 1 && f.source != nil && f.source != noOtherField && file.Names(f.InstanceLocation[0]) &&
-			(kindsCache{}).ofAll(file.types[f.InstanceLocation[0]]) != 0 { // as under then
+			admittedKinds().ofAll(file.types[f.InstanceLocation[0]]) != 0 { // as under then
 			return file.violation(nil, "not", "is excluded by "+f.source.location())
 		}
 		return v

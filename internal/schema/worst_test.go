@@ -135,6 +135,10 @@ func TestWorstDescriptions(t *testing.T) {
 		"fields":   union(`{"properties":{`+numbered(`"%d":{}`, 500)+`}}`, 700),
 		"required": union(`{"required":[`+numbered(`"%d"`, 10_000)+`]}`, 100),
 		"values":   union(`{"enum":[`+numbered(`%d`, 10_000)+`]}`, 100),
+		"maps": withDefs(`"a":{"anyOf":[{"required":[` + numbered(`"%d"`, 10) + `],"properties":{` +
+			numbered(`"%d":{}`, 900) + `}},` + repeated(`{"additionalProperties":{"type":"string"}}`, 900) + `]}`),
+		"patterns": `{"properties":{` + numbered(`"E%d":{}`, 1400) + `},"patternProperties":{` +
+			numbered(`"^E|%d":{}`, 1400) + `}}`,
 		"a long name": withDefs(`"a":{"properties":{` + numbered(`"%d":{"$ref":"#/$defs/b"}`, 1000) +
 			`}},"b":{"required":["` + strings.Repeat("k", 400_000) + `"]}`),
 	} {
