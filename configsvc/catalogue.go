@@ -112,7 +112,7 @@ func (x Catalogue) Restore(ctx context.Context, r api.ConfigRestoreRequest) (*ap
 		return nil, api.AsError(err)
 	}
 	if r.Origin != "" {
-		if err := x.begin(ctx, r.Origin); err != nil {
+		if err := x.begin(ctx, r.Origin, r.Skip); err != nil {
 			return nil, err
 		}
 	}
@@ -145,6 +145,18 @@ func (x Catalogue) Restore(ctx context.Context, r api.ConfigRestoreRequest) (*ap
 // data of the first is the id of that backup's cluster.
 const originStream = backupStreams + "origin"
 
+// originMetadata is that of the first event of originStream.
+type originMetadata struct {
+	Skip uint64 `json:"skip"` // see api.ConfigRestoreRequest
+}
+
+func (p *projection) applyOrigin(e api.Event) error {
+	if p.position = e.Position; e.Version > 0 || len(e.Metadata) == 0 {
+		return nil
+	}
+	return json.Unmarshal(e.Metadata, &p.origin)
+}
+
 // Origin returns the id of the cluster from whose backup this one was restored, or "".
 func (x Catalogue) Origin(ctx context.Context) (string, *api.Error) {
 	if !x.IsRestored() {
@@ -175,7 +187,7 @@ func (x Catalogue) IsRestoring() bool {
 func beginsRestore(version int64) bool { return version >= 0 && version%2 == 0 }
 
 // begin keeps a restore out of a cluster that is in use for something else.
-func (x Catalogue) begin(ctx context.Context, origin string) *api.Error {
+func (x Catalogue) begin(ctx context.Context, origin string, skip uint64) *api.Error {
 	switch was, err := x.Origin(ctx); {
 	case err != nil:
 		return err
@@ -184,7 +196,8 @@ func (x Catalogue) begin(ctx context.Context, origin string) *api.Error {
 	case was == "" && x.s.Count() > 0:
 		return api.ErrStoreNotEmpty.With("the cluster has stores that are not from this backup")
 	}
-	return x.setRestoring(true, api.NewEvent{Type: "RestoreBegun", DataBase64: []byte(origin)})
+	metadata, _ := json.Marshal(originMetadata{skip}) // it has only a number
+	return x.setRestoring(true, api.NewEvent{Type: "RestoreBegun", DataBase64: []byte(origin), Metadata: metadata})
 }
 
 func (x Catalogue) setRestoring(restoring bool, e api.NewEvent) *api.Error {

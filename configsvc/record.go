@@ -56,6 +56,7 @@ type projection struct {
 	roster    Roster
 	departed  time.Time // see Service.Departed
 	upgraded  time.Time // when the roster was raised to followersLevel; zero if the cluster was formed at it
+	origin    originMetadata
 	members   members
 	position  uint64
 	stores    int // the number of stores that exist
@@ -83,6 +84,9 @@ func (p *projection) apply(e api.Event) error {
 	p.recent.add(&e)
 	if e.Stream == rosterStream {
 		return p.applyRoster(e)
+	}
+	if e.Stream == originStream {
+		return p.applyOrigin(e)
 	}
 	if strings.HasPrefix(e.Stream, backupStreams) {
 		p.position = e.Position

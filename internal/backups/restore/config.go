@@ -15,6 +15,7 @@ import (
 	"github.com/quorate/quorate/internal/backups/archive"
 	"github.com/quorate/quorate/internal/backups/bucket"
 	"github.com/quorate/quorate/internal/base/english"
+	"github.com/quorate/quorate/internal/base/renumber"
 )
 
 // This file restores what a cluster has beside its stores.
@@ -68,7 +69,7 @@ func (t *target) admit(ctx context.Context, o *Opened, byName bool) error {
 		// here in order to erase it may have any incarnation.
 		wasHere := l.Deleted.After(l.Created)
 		isErased := (l.Incarnation >= h.Incarnation || wasHere) && !l.Erased.IsZero()
-		isDeleted := l.Incarnation > h.Incarnation && wasHere
+		isDeleted := renumber.HasLeapt(l.Incarnation, h.Incarnation) && wasHere
 		switch {
 		case isErased && byName && !t.has(h.Store):
 			return errors.New("a store of that name was erased in this cluster; if it was not this tenant's, " +
@@ -155,7 +156,11 @@ func (c *Cluster) inspect(ctx context.Context) error {
 	if t.survey, t.names = survey, has.ByName(); s.Catalogue != nil && s.Catalogue.Cluster == has.Cluster {
 		return errors.New("this is the cluster that was backed up, and --all needs a new one; " + byItself)
 	}
-	origin := api.ConfigRestoreRequest{Origin: cmp.Or(c.result.Cluster, "unknown")}
+	var highest uint64
+	for _, lives := range s.names {
+		highest = max(highest, lives[len(lives)-1].Incarnation)
+	}
+	origin := api.ConfigRestoreRequest{Origin: cmp.Or(c.result.Cluster, "unknown"), Skip: renumber.Skip(highest)}
 	begun, err := within(ctx, c.Timeout, c.Client.RestoreConfig, origin)
 	if errors.Is(err, api.ErrStoreNotEmpty) {
 		refusal, _ := errors.AsType[*api.Error](err)

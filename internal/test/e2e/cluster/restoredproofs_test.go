@@ -222,6 +222,44 @@ func TestNoFollowerHasDataOfAStoreWithoutEvents(t *testing.T) {
 	}
 }
 
+// t-3 is new to the backup, and t-2 is deleted in it. The third cluster continues the second.
+func TestAStoreThatIsYoungerThanTheBackupGetsAnotherIncarnation(t *testing.T) {
+	p := startRestoredProofs(t)
+	third := "--server=" + testcluster.Start(t, 1).Nodes[0].URL()
+	create := func(server, store string) (incarnation uint64) {
+		p.Paste(fmt.Sprintf("quorate %s store create %s; quorate %[1]s append %[2]s p T 1", server, store))
+		fmt.Sscan(p.Paste(fmt.Sprintf("quorate %s store info %s --json | jq .incarnation", server, store)),
+			&incarnation)
+		return incarnation
+	}
+	refuses := func(server, store string, lost uint64) uint64 {
+		t.Helper()
+		got := create(server, store)
+		if got <= lost {
+			t.Errorf("store %s has incarnation %d, and had %d", store, got, lost)
+		}
+		p.PasteSaying(fmt.Sprintf("! quorate %s read %s --incarnation %d --from 1", server, store, lost),
+			"position_unknown")
+		return got
+	}
+	p.Paste("quorate store delete t-2; quorate backup --all dir; quorate $NEW restore --all dir")
+	p.Paste("quorate $NEW backup --all second; quorate " + third + " restore --all second")
+	for _, store := range []string{"t-2", "t-3"} {
+		last := refuses(third, store, refuses("$NEW", store, create("", store)))
+		if p.Paste("quorate " + third + " store delete " + store); create(third, store) != last+1 {
+			t.Errorf("store %s has skipped incarnations twice", store)
+		}
+	}
+}
+
+func TestASecondRunRestoresAStoreWhoseStandInIsDeleted(t *testing.T) {
+	p := startRestoredProofs(t)
+	p.PasteSaying(`quorate backup --all dir; quorate $NEW restore --all dir --stores t-1; quorate $NEW store delete t-1
+		quorate $NEW store create t-2; quorate $NEW store delete t-2; quorate $NEW restore --all dir`,
+		"Restored 1 of 1 store", "since an earlier restore: t-1.")
+	p.PasteSaying("quorate $NEW read t-2 --incarnation 1 | grep -c T", "1")
+}
+
 func TestAStreamThatWasErasedInAStandInStaysErased(t *testing.T) {
 	p := startRestoredProofs(t)
 	p.PasteSaying(`quorate backup --all dir; quorate $NEW store create t-1; quorate $NEW append t-1 p T 2
