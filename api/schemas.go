@@ -152,8 +152,10 @@ type EventSchema struct {
 
 // FieldSchema describes one field of an event's data.
 type FieldSchema struct {
-	Path        string `json:"path"`                  // such as lines[].price
-	Kind        string `json:"kind"`                  // such as "integer", or "string (date-time) or null"
+	Path string `json:"path"` // such as lines[].price
+	// Kind is a text such as "integer", or "string (date-time) or null". It ends with ", in some cases" if only some
+	// alternatives or conditions have rules for the field, so that other values can occur.
+	Kind        string `json:"kind"`
 	Required    bool   `json:"required,omitempty"`    // true if the object that it belongs to must have it
 	Description string `json:"description,omitempty"` // from the schema
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"math/rand/v2"
 	"regexp"
 	"slices"
 	"strconv"
@@ -15,7 +16,6 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/quorate/quorate/api"
-	"github.com/quorate/quorate/internal/base/renumber"
 )
 
 // RestoreOptions configures a restore.
@@ -205,9 +205,7 @@ func (c *Client) sameAs(ctx context.Context, empty *api.StoreRecord, b *Backup) 
 	})
 	if cluster != b.Header.Cluster {
 		same = same[max(0, len(same)+1-api.MaxSameAs):]
-		// This entry claims no events, and only raises the new store's incarnation.
-		leap := renumber.Leap(slices.Max(append(used, b.Header.Incarnation)))
-		same = slices.Insert(same, 0, api.SameAs{Incarnation: leap})
+		same = slices.Insert(same, 0, incarnationLeap(slices.Max(append(used, b.Header.Incarnation))))
 	}
 	return same, nil
 }
@@ -224,6 +222,14 @@ func (c *Client) changesOf(ctx context.Context, store string) (all []api.ConfigE
 			return all, nil
 		}
 	}
+}
+
+// incarnationLeap returns an entry that claims no events, and only raises the new store's incarnation. Clusters do not
+// know of each other, so without it, all that restore a backup would number their different stores alike. The leap is
+// small enough for the result to fit 32 bits after a thousand moves.
+func incarnationLeap(from uint64) api.SameAs {
+	const least, most = 1 << 10, 1 << 21
+	return api.SameAs{Incarnation: from + least + rand.Uint64N(most-least)}
 }
 
 func (r *restorer) run(ctx context.Context) error {

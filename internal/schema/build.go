@@ -313,12 +313,10 @@ func (s *subschema) mergeLiterals() {
 	if len(choices) == 0 || len(choices) != len(s.edges) || s.values != nil {
 		return
 	}
+	isRule := func(keyword string) bool { return keyword != "type" && keyword != "const" && keyword != "enum" }
 	for _, e := range choices {
-		if e.keyword != choices[0].keyword || e.to.values == nil || e.to.assumed != nil ||
-			slices.ContainsFunc(e.to.asserts, func(k string) bool {
-				return k != "type" && k != "const" &&
-					k != "enum"
-			}) {
+		if e.keyword != choices[0].keyword || e.to.values == nil || e.to.assumed != nil || e.to.format != "" ||
+			slices.ContainsFunc(e.to.asserts, isRule) {
 			return
 		}
 		for _, v := range e.to.values.list {

@@ -27,6 +27,12 @@ func TestCompare(t *testing.T) {
 	for _, c := range [][3]string{
 		{a, ab, ""},
 		{ab, a, "E: /b is removed"},
+		{`{"additionalProperties":false,"allOf":[{"additionalProperties":{"minLength":1}}],` + a[1:],
+			`{"additionalProperties":false,"allOf":[{"additionalProperties":{"minLength":1}}],` + ab[1:], ""},
+		{`{"required":["n"]}`, `{"required":["n"],"properties":{"n":{"description":"A name."}}}`, ""},
+		{`{"required":["n"]}`, `{"required":["n"],"properties":{"n":{"format":"email"}}}`, "E: /n changes its format from none to email"},
+		{`{"anyOf":[{"const":"a","format":"email"},{"const":"b"}]}`, `{"anyOf":[{"const":"a","format":"uri"},{"const":"b"}]}`,
+			"E: the data changes its format from email to uri"},
 		{`{"items":` + a + `,"contains":` + ab + `}`, `{"items":` + ab + `,"contains":` + ab + `}`,
 			"E: /*/b gets further rules"},
 		{`{"allOf":[{"items":` + a + `},{"unevaluatedItems":` + ab + `}]}`,

@@ -71,12 +71,15 @@ func (c *comparison) fields(p pair, at spot) {
 		switch earlier := around.ofField(name); {
 		case p.exact:
 			c.add(at.within(name), "is new")
+		case p.old.isClosed(): // no value that fitted has it
 		case at.depth == 0 && len(earlier) == 1 && slices.Equal(earlier[0].asserts, []string{"type"}) &&
 			earlier[0] == p.old.child("additionalProperties"): // it was as good as unchecked
 		case len(earlier) == 1 && earlier[0] == p.old.child("additionalProperties"): // it was an entry of a map
 			c.value(pair{old: earlier[0], next: is[name]}, at.within(name))
 		case len(earlier) > 0 || !is[name].isAnything() && around.needs(name):
 			c.add(at.within(name), "gets further rules")
+		case around.needs(name): // it may get a format or a default
+			c.value(pair{old: anything, next: is[name]}, at.within(name))
 		}
 	}
 	c.others(p, at, around)

@@ -235,6 +235,9 @@ func TestFromText(t *testing.T) {
 		"a: !include {file: b.yml}":                "line 1: the tag !include is not supported",
 		"a: {<<: !omit {b: 1}}":                    "line 1: the tag !omit is not supported",
 		"enum: !flatten [[a], [b]]":                "line 1: the tag !flatten is not supported",
+		"!env NAME: 1":                             "line 1: the tag !env is not supported",
+		"a: {<<: !omit [{b: 1}]}":                  "line 1: the tag !omit is not supported",
+		"a: [! 12, 12]":                            `{"a":["12",12]}`,
 		"a: !!map {b: !!seq [1]}":                  `{"a":{"b":[1]}}`,
 		"a: &a [*a]":                               "it has more than",
 		"a: &a {b: *a, c: *a}\nd: {<<: *a, b: *a}": "it has more than",
@@ -316,17 +319,22 @@ func TestADescriptionHoldsForAllAlternatives(t *testing.T) {
 		{either(needs("a"), needs("b")), "r: object false; r.a: anything false; r.b: anything false"},
 		{`{"properties":{"r":{"type":"string"}},"anyOf":[{"properties":{"r":{"const":"x"}}},{}]}`, "r: string false"},
 		{`{"properties":{"r":{"anyOf":[{"const":"x"},{"allOf":[{"type":"string"},{"minLength":1}]}]}}}`, "r: string false"},
-		{`{"anyOf":[{"items":{"type":"integer"}},{"items":{}}]}`, "[]: anything false"},
+		{`{"anyOf":[{"items":{"type":"integer"}},{"items":{}}]}`, "[]: integer, in some cases false"},
 		{`{"patternProperties":{"^x":{}},"additionalProperties":{"type":"integer"}}`, "*: anything false"},
 		{`{"oneOf":[{"not":{},` + needs("a")[1:] + `,` + needs("b") + `]}`, "b: anything true"},
 		{`{"oneOf":[` + base + `,{"properties":{"args":{"items":{"$ref":"#/properties/E"}}}}]}`,
-			`args: anything false; args[]: anything false; k: string ("a", "b", "c") false`},
+			`args: anything false; args[]: anything false; k: string ("a", "b", "c"), in some cases false`},
 		{`{"if":` + needs("a") + `,"then":` + needs("b") + `,"else":{"properties":{"c":{"type":"string"}}}}`,
-			"b: anything false; c: string false"},
-		{`{"required":["a"],"if":{},"then":{"properties":{"a":{"type":"string"}}}}`, "a: anything true"},
+			"b: anything false; c: string, in some cases false"},
+		{`{"required":["a"],"if":{},"then":{"properties":{"a":{"type":"string"}}}}`, "a: string, in some cases true"},
 		{`{"dependentSchemas":{"a":` + needs("b") + `}}`, "b: anything false"},
 		{`{"anyOf":[{"properties":{"a":{"type":"string"}}},{"additionalProperties":{"type":"number"}}]}`,
-			"*: number false; a: string or number false"},
+			"*: number, in some cases false; a: string, in some cases false"},
+		{`{"anyOf":[{"properties":{"a":{"properties":{"b":{"const":1}}}}},{"additionalProperties":true}]}`,
+			"a: anything false; a.b: integer (1), in some cases false"},
+		{`{"patternProperties":{"^x":{"type":"string"}}}`, "*: string, in some cases false"},
+		{`{"allOf":[{"additionalProperties":{"type":"number"}},{"additionalProperties":{"type":"integer"}}]}`,
+			"*: integer false"},
 		{`{"items":` + derived("a") + `}`, `[]: object false; [].k: string ("a") true`},
 		{`{"oneOf":[` + derived("a") + `,` + derived("b") + `,{"type":"null"}]}`, `k: string ("a", "b") true`},
 	} {
@@ -363,6 +371,14 @@ func TestADescriptionSaysIfRecursionHidesFields(t *testing.T) {
 		if first, last := f.Describe()[0].Cut, g.Describe()[0].Cut; first != want || last != want {
 			t.Errorf("with %s: %t and %t", more, first, last)
 		}
+	}
+}
+
+func TestAConditionDoesNotDescribeTheWholeField(t *testing.T) {
+	f := mustCompile(t, fileOf(`{"properties":{"zip":{"type":"string"}},"if":{"required":["eircode"]},
+		"then":{"properties":{"zip":{"deprecated":true,"description":"Ignored."}}}}`))
+	if got := f.Describe()[0].Fields; !slices.Equal(got, []api.FieldSchema{{Path: "zip", Kind: "string"}}) {
+		t.Error(got)
 	}
 }
 

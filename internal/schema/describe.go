@@ -26,12 +26,12 @@ func (f *File) Describe() []api.EventSchema {
 	for i, name := range sortedKeys(f.types) {
 		room := max(left, 0) / min(len(f.types)-i, 8) // so that one large type leaves some for the others
 		d := &describer{kinds: admitted, remarks: remarks, left: room, event: api.EventSchema{Name: name}}
-		d.domains = summary[domain]{own: ownDomain, both: d.both, either: d.either}
+		d.domains = summary[domain]{own: d.ownDomain, both: d.both, either: d.either}
 		var s *subschema
 		if room > 2*maxDescription && withinWork(func() { s = top.of(name) }) {
 			d.event.Kind, d.event.Description = d.kindOf(s), d.descriptionOf(s)
-			d.left -= len(d.event.Kind) + len(d.event.Description) + 8*len(s.edges)
-			d.fields("", s, nil)
+			d.left -= len(d.event.Kind) + len(d.event.Description)
+			d.fields("", s, nil, false)
 		} else {
 			d.event.Cut = true
 		}
@@ -88,7 +88,7 @@ func remarksOf(admitted *summary[kinds]) *summary[remark] {
 		both: func(a, b remark) remark { return remark{cmp.Or(a.text, b.text), a.deprecated || b.deprecated} },
 	}
 	x.either = func(choices []edge) (common remark) {
-		choices = slices.DeleteFunc(choices, func(e edge) bool { return e.to == anything || admitted.of(e.to) == kindNull })
+		choices = slices.DeleteFunc(choices, func(e edge) bool { return admitted.of(e.to) == kindNull })
 		for i, e := range choices {
 			own := x.of(e.to)
 			if i == 0 {
@@ -129,8 +129,8 @@ func (x *domain) addFormats(formats []string) {
 	}
 }
 
-func ownDomain(s *subschema) domain {
-	switch {
+func (d *describer) ownDomain(s *subschema) domain {
+	switch d.left -= 4 + 4*len(s.edges); {
 	case s.values != nil && s.kinds != 0:
 		return domain{values: *s.values}
 	case s.format != "":
@@ -192,8 +192,12 @@ func (d *describer) kindOf(s *subschema) string {
 	return text
 }
 
-// fields adds the fields and items of a value. above has the subschemas through which it was reached.
-func (d *describer) fields(path string, s *subschema, above []*subschema) {
+// inSomeCases follows the kind of a field that only some alternatives, conditions or patterns have rules for.
+const inSomeCases = ", in some cases"
+
+// fields adds the fields and items of a value, which need not fit s if isPartial is set. above has the subschemas
+// through which it was reached.
+func (d *describer) fields(path string, s *subschema, above []*subschema, isPartial bool) {
 	f := family{describer: d, above: above, known: map[*subschema]children{}}
 	all := f.of(s)
 	if d.event.Cut = d.event.Cut || d.left < 0 || f.isRecursive && len(all) > 0; f.isRecursive {
@@ -203,12 +207,13 @@ func (d *describer) fields(path string, s *subschema, above []*subschema) {
 		c := all[name]
 		if c.schema == nil {
 			continue
-		} else if c.partial && (c.required || name[0] == '[') { // an alternative has it without any rule
-			c.schema = joined("anyOf", c.schema, anything)
 		}
 		field := api.FieldSchema{
 			Path: strings.TrimPrefix(path+shorten(name, 80), "."), Kind: d.kindOf(c.schema),
 			Required: c.required, Description: d.descriptionOf(c.schema),
+		}
+		if (isPartial || c.partial) && field.Kind != anyKind.list(false) {
+			field.Kind += inSomeCases
 		}
 		d.left -= 70 + len(field.Path) + len(field.Kind) + len(field.Description)
 		if d.left < 0 || strings.Count(path, ".")+strings.Count(path, "[") >= maxDescribedDepth {
@@ -216,6 +221,6 @@ func (d *describer) fields(path string, s *subschema, above []*subschema) {
 			return
 		}
 		d.event.Fields = append(d.event.Fields, field)
-		d.fields(field.Path, c.schema, slices.Concat(above, c.owners))
+		d.fields(field.Path, c.schema, slices.Concat(above, c.owners), isPartial || c.partial)
 	}
 }

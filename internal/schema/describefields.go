@@ -76,7 +76,7 @@ func (f *family) own(s *subschema) children {
 	own, index := children{}, 0
 	var others []*subschema
 	add := func(name string, to *subschema) {
-		own[name] = child{schema: to, owners: []*subschema{s}, partial: name == ".*"}
+		own[name] = child{schema: to, owners: []*subschema{s}, partial: name == ".*" && s.AdditionalProperties == nil}
 	}
 	for _, e := range s.edges {
 		switch {
@@ -160,7 +160,6 @@ func (f *family) ofAlternatives(choices []edge) children {
 			all = append(all, f.of(e.to))
 		}
 	}
-	maps := slices.DeleteFunc(slices.Clone(all), func(c children) bool { return c[".*"].schema == nil })
 	return f.merge(all, func(name string, same []child) (c child) {
 		var schemas []*subschema
 		required, could := 0, objects
@@ -177,13 +176,7 @@ func (f *family) ofAlternatives(choices []edge) children {
 			}
 		}
 		if c.required = required > 0 && required >= could; schemas != nil {
-			c.partial = c.partial || len(schemas) < could
-			for _, m := range maps { // where the field is an entry
-				if f.left -= 4; f.left >= 0 && name[0] == '.' && m[name].schema == nil {
-					schemas = append(schemas, m[".*"].schema)
-				}
-			}
-			c.schema = joined("anyOf", schemas...)
+			c.schema, c.partial = joined("anyOf", schemas...), c.partial || len(schemas) < could
 		}
 		return c
 	})

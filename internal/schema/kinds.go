@@ -119,7 +119,10 @@ func isUUID(s string) bool {
 
 // admittedKinds summarizes the JSON types that subschemas may admit.
 func admittedKinds() *summary[kinds] {
-	x := &summary[kinds]{own: func(s *subschema) kinds { return s.kinds }, both: func(a, b kinds) kinds { return a & b }}
+	x := &summary[kinds]{
+		own:  func(s *subschema) kinds { return s.kinds },
+		both: func(a, b kinds) kinds { return a & b },
+	}
 	x.either = func(choices []edge) (k kinds) {
 		for _, e := range choices {
 			k |= x.of(e.to)

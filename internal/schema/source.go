@@ -74,7 +74,7 @@ func (c *converter) write(n *yaml.Node, depth int) error {
 	}
 	if n.Kind == yaml.ScalarNode {
 		return c.scalar(n)
-	} else if tag := n.ShortTag(); tag != "!!map" && tag != "!!seq" {
+	} else if hasOwnTag(n) {
 		return errTag(n)
 	}
 	items, brackets := n.Content, "[]"
@@ -110,7 +110,7 @@ func (c *converter) fieldsOf(n *yaml.Node, depth int) (fields []*yaml.Node, _ er
 		return nil, errExpands
 	} else if n.Kind != yaml.MappingNode {
 		return nil, fmt.Errorf("line %d: << needs a mapping", n.Line)
-	} else if n.ShortTag() != "!!map" {
+	} else if hasOwnTag(n) {
 		return nil, errTag(n)
 	}
 	var sources []*yaml.Node
@@ -123,6 +123,10 @@ func (c *converter) fieldsOf(n *yaml.Node, depth int) (fields []*yaml.Node, _ er
 		switch {
 		case name.Kind != yaml.ScalarNode:
 			return nil, fmt.Errorf("line %d: the name of a field must be text", name.Line)
+		case hasOwnTag(name):
+			return nil, errTag(name)
+		case hasOwnTag(v):
+			return nil, errTag(v)
 		case has[name.Value] != nil:
 			return nil, fmt.Errorf("line %d: %.40q is given twice", name.Line, name.Value)
 		case name.ShortTag() != "!!merge":
@@ -175,7 +179,7 @@ func numberOf(text string) string {
 func (c *converter) scalar(n *yaml.Node) error {
 	tag, number := n.ShortTag(), numberOf(n.Value)
 	switch isNumber := tag == "!!int" || tag == "!!float"; {
-	case number != "" && (isNumber || n.Style == 0): // the library takes a huge one for text
+	case number != "" && (isNumber || n.Style == 0 && n.Tag != "!"): // the library takes a huge one for text
 		c.out = append(c.out, number...)
 	case isNumber && notFinite.MatchString(n.Value):
 		return fmt.Errorf("line %d: JSON has no value %.40s", n.Line, n.Value)
@@ -194,6 +198,11 @@ func (c *converter) scalar(n *yaml.Node) error {
 		return errTag(n)
 	}
 	return nil
+}
+
+// hasOwnTag reports whether the node has a tag that is not one of YAML's, such as !include.
+func hasOwnTag(n *yaml.Node) bool {
+	return n.Kind != yaml.AliasNode && !strings.HasPrefix(n.ShortTag(), "!!")
 }
 
 func errTag(n *yaml.Node) error {

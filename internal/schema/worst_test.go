@@ -139,6 +139,8 @@ func TestWorstDescriptions(t *testing.T) {
 			numbered(`"%d":{}`, 900) + `}},` + repeated(`{"additionalProperties":{"type":"string"}}`, 900) + `]}`),
 		"patterns": `{"properties":{` + numbered(`"E%d":{}`, 1400) + `},"patternProperties":{` +
 			numbered(`"^E|%d":{}`, 1400) + `}}`,
+		"shared parts": `{"properties":{` + numbered(`"E%d":{}`, 1400) + `},"patternProperties":{"^E":{"anyOf":[
+			{"type":"string","allOf":[` + repeated(`{"minLength":1}`, 1300) + `]},{"type":"null"}]}}}`,
 		"a long name": withDefs(`"a":{"properties":{` + numbered(`"%d":{"$ref":"#/$defs/b"}`, 1000) +
 			`}},"b":{"required":["` + strings.Repeat("k", 400_000) + `"]}`),
 	} {

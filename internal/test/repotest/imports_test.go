@@ -27,7 +27,6 @@ var arrows = map[string]struct {
 	"internal/base/signing":  {[]string{"api"}, "signs and verifies tokens; knows no user"},
 	"internal/base/wire":     {nil, "decodes bytes; every package of the server may import it"},
 	"internal/base/english":  {nil, "formats numbers; every package may import it, since it pulls in nothing"},
-	"internal/base/renumber": {nil, "arithmetic that the client and the restore of a cluster share"},
 	"internal/base/hosts":    {nil, "judges an HTTP request by its addresses"},
 	"internal/server/httpapi": {[]string{
 		"api", "configsvc", "natsbus/form", "natsbus/server", "internal/base/hosts",
@@ -53,7 +52,7 @@ var arrows = map[string]struct {
 	"stores/fsm": {[]string{"stores/fsm/runs", "api", "internal/base/boltfile"},
 		"pure: no network, no clock, no Raft engine"},
 	"otelquorate": {[]string{"api", "client"}, "a module of its own, so that client does not pull in OpenTelemetry"},
-	"client":      {[]string{"api", "internal/base/watch", "internal/base/renumber"}, "must not pull in the server"},
+	"client":      {[]string{"api", "internal/base/watch"}, "must not pull in the server"},
 	"stores/scrub": {[]string{"stores/fsm", "raftnode", "raftnode/wal", "api"},
 		"learns of the node's stores through an interface"},
 	"stores/heads": {[]string{"api"}, "a table in memory; learns of replicas and other nodes through functions"},
@@ -167,7 +166,7 @@ var arrows = map[string]struct {
 	},
 	"internal/backups/restore": {[]string{
 		"api", "client", "internal/backups", "internal/backups/archive", "internal/backups/bucket",
-		"internal/backups/rewind", "internal/base/renumber",
+		"internal/backups/rewind",
 	}, "reads both kinds of backup, and knows no writer"},
 	"internal/backups/rewind": {[]string{"api", "client", "stores/fsm", "internal/base/shell"},
 		"needs no cluster; stores/fsm, which client must not import, reads the keys"},
