@@ -80,9 +80,9 @@ type ConfigRestoreRequest struct {
 	// Origin is the id of the cluster that was backed up. The first one is recorded, provided that there is no store,
 	// and any other is refused from then on.
 	Origin string `json:"origin,omitempty"`
-	// Skip is recorded with the first Origin. The cluster skips that many incarnations when it first creates a store of
-	// a name, since the backup's cluster may have used them.
-	Skip uint64 `json:"skip,omitempty"`
+	// Reserved is recorded with the first Origin. The incarnations up to it are left to the backup's cluster, which may
+	// have created stores after the backup. Every store that is created from then on gets a higher one.
+	Reserved uint64 `json:"reserved,omitempty"`
 	// Ended lists up to MaxStoreChanges names. Each is skipped if the cluster has had a store of that name.
 	Ended []EndedStore `json:"ended,omitempty"`
 	// Followers lists up to MaxStoreChanges followers of patterns. Each then owes all erasures of stores.
@@ -113,8 +113,8 @@ func (r *ConfigRestoreRequest) Check() *Error {
 	if len(r.Origin) > MaxStoreName {
 		return ErrTooLarge.With("origin has %d bytes; at most %d are allowed", len(r.Origin), MaxStoreName)
 	}
-	if r.Skip >= maxIncarnation/2 || r.Skip > 0 && r.Origin == "" {
-		return ErrBadRequest.With("skip needs origin, and is at most %d", maxIncarnation/2-1)
+	if r.Reserved >= maxIncarnation/2 || r.Reserved > 0 && r.Origin == "" {
+		return ErrBadRequest.With("reserved needs origin, and is at most %d", maxIncarnation/2-1)
 	}
 	for i, e := range r.Ended {
 		if err := CheckStoreName(e.Store); err != nil {

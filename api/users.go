@@ -112,6 +112,8 @@ type WhoamiResponse struct {
 	Cluster  string  `json:"cluster,omitempty"` // the cluster's id
 	// Origin is the id of the cluster from whose backup this one was restored as a whole, if it was.
 	Origin string `json:"origin,omitempty"`
+	// Reserved is the highest incarnation that is left to that cluster. This one's stores have higher ones.
+	Reserved uint64 `json:"reserved,omitempty"`
 	// Recoveries counts how often the cluster was recovered. Each time, stores may have lost their last events,
 	// and given those positions to others.
 	Recoveries int `json:"recoveries,omitempty"`

@@ -183,7 +183,8 @@ func (b *Backup) origin() api.SameAs {
 // sameAs returns the history that the restored store will share with the stores that the backup comes from.
 // It omits an incarnation number that a different store of this name has used, so that a client of that store
 // is not mistaken for a client of the backup's store. An empty store of the backup's name is not a different store: it
-// was created in this cluster to stand in for the backup's, and has had no events to read.
+// was created in this cluster to stand in for the backup's, and has had no events to read. A restored cluster does not
+// know which of its reserved numbers the name has had, so it omits those of other names.
 func (c *Client) sameAs(ctx context.Context, empty *api.StoreRecord, b *Backup) ([]api.SameAs, error) {
 	store, same := empty.Store, append(slices.Clone(b.Header.SameAs), b.origin())
 	same = same[max(0, len(same)-api.MaxSameAs):]
@@ -195,13 +196,20 @@ func (c *Client) sameAs(ctx context.Context, empty *api.StoreRecord, b *Backup) 
 	if err != nil && !errors.Is(err, api.ErrConfigNotFound) {
 		return nil, err
 	}
+	who, err := c.Whoami(ctx)
+	if err != nil {
+		return nil, err
+	}
 	var used []uint64
 	for _, change := range changes {
-		used = append(used, change.Incarnation)
+		if len(change.On) > 0 || who.Origin != b.Header.Cluster { // else it may be the record of the backup's own store
+			used = append(used, change.Incarnation)
+		}
 	}
 	same = slices.DeleteFunc(same, func(s api.SameAs) bool {
 		standIn := store == b.Header.Store && s.Incarnation == empty.Incarnation
-		return slices.Contains(used, s.Incarnation) && !standIn
+		mayBeUsed := s.Incarnation <= who.Reserved && !s.MayName("", store)
+		return slices.Contains(used, s.Incarnation) && !standIn || mayBeUsed
 	})
 	if cluster != b.Header.Cluster {
 		same = same[max(0, len(same)+1-api.MaxSameAs):]

@@ -66,17 +66,31 @@ func (s *Store) report(ctx context.Context, name string, r Report) error {
 	return err
 }
 
-// ReportOutdated lists a read model that has read an incarnation and cannot continue, since the store was restored or
-// has gone back in time. The model keeps that store's streams, so proofs of erasures must show it. A [View] with a Name
-// and without Reset does this automatically.
+// ReportOutdated lists a read model that has read an incarnation and cannot continue, since the store was restored,
+// has gone back in time, or stands in for one of a lost cluster. The model keeps that store's streams, so proofs of
+// erasures must show it. A [View] with a Name and without Reset does this automatically.
 func (s *Store) ReportOutdated(ctx context.Context, name string, incarnation uint64) error {
 	ctx, cancel := context.WithTimeout(ctx, askPatience)
 	defer cancel()
 	record, err := s.client.StoreRecord(ctx, s.name)
-	if err == nil && (len(record.SameAs) > 0 || record.Incarnation == incarnation) {
-		if _, err = s.Subscription(name).Info(ctx); errors.Is(err, api.ErrSubscriptionNotFound) {
-			_, err = s.ReportView(ctx, name, api.ViewRequest{})
+	if err != nil {
+		return err
+	}
+	if len(record.SameAs) == 0 && record.Incarnation != incarnation {
+		who, err := s.client.Whoami(ctx)
+		if err != nil || who.Reserved == 0 || incarnation > who.Reserved && incarnation < record.Incarnation {
+			return err // the model has a store that was deleted here
 		}
+	}
+	if _, err = s.Subscription(name).Info(ctx); !errors.Is(err, api.ErrSubscriptionNotFound) {
+		return err
+	}
+	if _, err = s.ReportView(ctx, name, api.ViewRequest{}); err == nil {
+		_, err = s.Subscription(name).Info(ctx)
+	}
+	if errors.Is(err, api.ErrSubscriptionNotFound) {
+		return errors.New("a store without events lists no view, so proofs of erasures do not wait for this one; " +
+			"rebuild it, or start it again once the store has an event")
 	}
 	return err
 }

@@ -291,8 +291,13 @@ func TestViewsAcknowledgeNoErasureOfAStoreThatTheyKeep(t *testing.T) {
 	m.of[store], m.kept[store] = 5, client.Progress{Incarnation: 7, Position: 2}
 	_, err := cl.EraseStore(ctxFor(t), store, api.StoreEraseRequest{})
 	noError(t, err)
-	if err := v.CatchUp(ctxFor(t)); !strings.Contains(fmt.Sprint(err), "another cluster") {
-		t.Errorf("CatchUp returns %v", err)
+	purging := m.views(across)
+	purging.Name, purging.Drop = "sums", nil
+	purging.Purge = func(context.Context, api.StoreErasure) error { return nil }
+	for _, v := range []*client.Views{v, purging} {
+		if err := v.CatchUp(ctxFor(t)); !strings.Contains(fmt.Sprint(err), "another cluster") {
+			t.Errorf("CatchUp returns %v", err)
+		}
 	}
 	proof, err := cl.StoreErased(ctxFor(t), store, api.StoreErasedRequest{ListOnly: true})
 	if err != nil || len(proof.Followers) > 0 {

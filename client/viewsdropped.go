@@ -138,7 +138,7 @@ func (j *viewJob) followErasedStore(ctx context.Context, v *visit) error {
 	if has := v.st.state.Incarnation; (err == nil || kept) &&
 		(has != 0 && has <= e.Incarnation || continued && j.Drop != nil) {
 		err = j.drop(ctx, v)
-	} else if err == nil && has > e.Incarnation && j.Drop != nil && j.Remote == nil {
+	} else if err == nil && has > e.Incarnation && (j.Drop != nil || j.Purge != nil) && j.Remote == nil {
 		// The model has left the erased store behind only if it is of this cluster.
 		err = v.ask(ctx, func(ctx context.Context) error { return v.store.checkHad(ctx, has) })
 	}

@@ -112,7 +112,7 @@ func (x Catalogue) Restore(ctx context.Context, r api.ConfigRestoreRequest) (*ap
 		return nil, api.AsError(err)
 	}
 	if r.Origin != "" {
-		if err := x.begin(ctx, r.Origin, r.Skip); err != nil {
+		if err := x.begin(ctx, r.Origin, r.Reserved); err != nil {
 			return nil, err
 		}
 	}
@@ -147,7 +147,7 @@ const originStream = backupStreams + "origin"
 
 // originMetadata is that of the first event of originStream.
 type originMetadata struct {
-	Skip uint64 `json:"skip"` // see api.ConfigRestoreRequest
+	Reserved uint64 `json:"reserved"` // see api.ConfigRestoreRequest
 }
 
 func (p *projection) applyOrigin(e api.Event) error {
@@ -155,6 +155,13 @@ func (p *projection) applyOrigin(e api.Event) error {
 		return nil
 	}
 	return json.Unmarshal(e.Metadata, &p.origin)
+}
+
+// Reserved returns the highest incarnation that is left to the cluster from whose backup this one was restored, or 0.
+func (x Catalogue) Reserved() uint64 {
+	x.s.mu.Lock()
+	defer x.s.mu.Unlock()
+	return x.s.state.origin.Reserved
 }
 
 // Origin returns the id of the cluster from whose backup this one was restored, or "".
@@ -187,7 +194,7 @@ func (x Catalogue) IsRestoring() bool {
 func beginsRestore(version int64) bool { return version >= 0 && version%2 == 0 }
 
 // begin keeps a restore out of a cluster that is in use for something else.
-func (x Catalogue) begin(ctx context.Context, origin string, skip uint64) *api.Error {
+func (x Catalogue) begin(ctx context.Context, origin string, reserved uint64) *api.Error {
 	switch was, err := x.Origin(ctx); {
 	case err != nil:
 		return err
@@ -196,7 +203,7 @@ func (x Catalogue) begin(ctx context.Context, origin string, skip uint64) *api.E
 	case was == "" && x.s.Count() > 0:
 		return api.ErrStoreNotEmpty.With("the cluster has stores that are not from this backup")
 	}
-	metadata, _ := json.Marshal(originMetadata{skip}) // it has only a number
+	metadata, _ := json.Marshal(originMetadata{reserved}) // it has only a number
 	return x.setRestoring(true, api.NewEvent{Type: "RestoreBegun", DataBase64: []byte(origin), Metadata: metadata})
 }
 

@@ -105,6 +105,10 @@ func (x *Eraser) lastToErase(name string, r api.StoreEraseRequest, old entry, ex
 		return 0, api.ErrConfigNotFound.With("incarnation %d of store %s is known here only from a "+
 			"backup, which is restored as incarnation %d; nothing was erased; give that one to erase it",
 			limit, name, old.incarnation)
+	case !isKnown && limit <= x.s.state.origin.Reserved:
+		return 0, api.ErrConfigNotFound.With("incarnation %d of store %s is not in the backup from which this cluster "+
+			"was restored; nothing was erased; to have followers forget it, erase the name's newest store, "+
+			"incarnation %d, or a new one if that is erased", limit, name, old.incarnation)
 	case n > 0:
 		return left[n-1].incarnation, nil
 	case erased:

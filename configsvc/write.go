@@ -78,7 +78,7 @@ func (s *Service) put(
 		return "", change{}, api.ErrBadRequest.With("same_as applies to a new store, and this one exists; " +
 			"delete it first, or leave same_as out")
 	}
-	typ, c := eventCreated, change{Incarnation: s.nextIncarnation(old), SameAs: p.SameAs}
+	typ, c := eventCreated, change{Incarnation: max(old.incarnation, Catalogue{s}.Reserved()) + 1, SameAs: p.SameAs}
 	if exists {
 		typ, c = eventUpdated, change{
 			Incarnation: old.incarnation, Members: old.first, On: old.on, Options: old.options(),
@@ -94,16 +94,6 @@ func (s *Service) put(
 	}
 	err := s.place(store, &c, exists, load)
 	return typ, c, err
-}
-
-// nextIncarnation returns that of a new store, given the last record of its name.
-func (s *Service) nextIncarnation(old entry) uint64 {
-	if old.places != nil && len(old.on) > 0 { // else the name is new, or its record is from Catalogue.restoreEnded
-		return old.incarnation + 1
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return old.incarnation + s.state.origin.Skip + 1
 }
 
 // checkNames refuses names that no node has. A name that the store's options already have is accepted, even

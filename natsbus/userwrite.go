@@ -165,6 +165,7 @@ func (r *request) whoami() *api.WhoamiResponse {
 		Time:       time.Now().UTC().Truncate(time.Microsecond),
 		Started:    r.at.started.UTC().Truncate(time.Microsecond),
 	}
+	who.Reserved = be.Config.Catalogue.Reserved()
 	who.Origin, _ = be.Config.Catalogue.Origin(r.at.ctx) // an unreadable state is reported as a damaged replica
 	if r.asker != server.NoUser {
 		who.Grants = append(who.Grants, r.asker.Grants...)

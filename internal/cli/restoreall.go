@@ -123,7 +123,8 @@ func warnOfSource(s *restore.Source, warn func(format string, args ...any)) {
 	}
 	if s.Config.FollowersUnknown {
 		warn("warning: the backup may lack followers of patterns, since its cluster did not know them all, as during " +
-			"an upgrade; start or rebuild each of them before you rely on a proof of an erasure")
+			"an upgrade; start or rebuild each of them before you rely on a proof of an erasure. If that cluster was " +
+			"being restored, the backup may lack stores and users too")
 	}
 	if len(s.OutdatedSchemas) > 0 {
 		warn("warning: schemas come back as of %s, and these were added, changed or deleted later: %s",

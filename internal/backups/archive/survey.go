@@ -38,6 +38,7 @@ type Known struct {
 	Key
 	Created, Deleted, Erased time.Time
 	Options                  uint64 // a hash
+	IsRestored               bool   // it was created for a restore
 }
 
 // Begin asks which cluster this is, and returns the time by its clock.
@@ -81,14 +82,14 @@ func PatternsOf(who *api.WhoamiResponse) []string {
 	return api.BackedUp(who.Grants)
 }
 
-// Options returns the hash of the store's options.
-func (s *Survey) Options(key Key) uint64 {
+// Of returns what is known of the store, or the zero value.
+func (s *Survey) Of(key Key) Known {
 	for _, k := range s.stores[key.Store] {
 		if k.Key == key {
-			return k.Options
+			return *k
 		}
 	}
-	return 0
+	return Known{}
 }
 
 // Update brings the catalogue's lives up to date, and returns those that it has changed. It also returns the change of
@@ -134,7 +135,9 @@ func (s *Survey) readStores(ctx context.Context) error {
 func (s *Survey) note(change *api.ConfigEvent) {
 	lives := s.stores[change.Store]
 	if n := len(lives); n == 0 || lives[n-1].Incarnation != change.Incarnation {
-		lives = append(lives, &Known{Key: Key{change.Store, change.Incarnation}, Created: change.Time})
+		lives = append(lives, &Known{
+			Key: Key{change.Store, change.Incarnation}, Created: change.Time, IsRestored: len(change.SameAs) > 0,
+		})
 	}
 	s.stores[change.Store], s.touched[change.Store] = lives, true
 	if k := lives[len(lives)-1]; change.Options == nil {

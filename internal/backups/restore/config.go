@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math/rand/v2"
 	"reflect"
 	"slices"
 	"time"
@@ -15,7 +16,6 @@ import (
 	"github.com/quorate/quorate/internal/backups/archive"
 	"github.com/quorate/quorate/internal/backups/bucket"
 	"github.com/quorate/quorate/internal/base/english"
-	"github.com/quorate/quorate/internal/base/renumber"
 )
 
 // This file restores what a cluster has beside its stores.
@@ -69,7 +69,7 @@ func (t *target) admit(ctx context.Context, o *Opened, byName bool) error {
 		// here in order to erase it may have any incarnation.
 		wasHere := l.Deleted.After(l.Created)
 		isErased := (l.Incarnation >= h.Incarnation || wasHere) && !l.Erased.IsZero()
-		isDeleted := renumber.HasLeapt(l.Incarnation, h.Incarnation) && wasHere
+		isDeleted := t.survey.Of(l.Key).IsRestored && wasHere
 		switch {
 		case isErased && byName && !t.has(h.Store):
 			return errors.New("a store of that name was erased in this cluster; if it was not this tenant's, " +
@@ -156,11 +156,7 @@ func (c *Cluster) inspect(ctx context.Context) error {
 	if t.survey, t.names = survey, has.ByName(); s.Catalogue != nil && s.Catalogue.Cluster == has.Cluster {
 		return errors.New("this is the cluster that was backed up, and --all needs a new one; " + byItself)
 	}
-	var highest uint64
-	for _, lives := range s.names {
-		highest = max(highest, lives[len(lives)-1].Incarnation)
-	}
-	origin := api.ConfigRestoreRequest{Origin: cmp.Or(c.result.Cluster, "unknown"), Skip: renumber.Skip(highest)}
+	origin := api.ConfigRestoreRequest{Origin: cmp.Or(c.result.Cluster, "unknown"), Reserved: s.reserved()}
 	begun, err := within(ctx, c.Timeout, c.Client.RestoreConfig, origin)
 	if errors.Is(err, api.ErrStoreNotEmpty) {
 		refusal, _ := errors.AsType[*api.Error](err)
@@ -207,6 +203,18 @@ func (c *Cluster) inspect(ctx context.Context) error {
 			"one that is formed with --admin does not")
 	}
 	return nil
+}
+
+// reserved returns an incarnation above those that the backup's cluster has given out, also since the backup. Followers
+// of erasures rely on that order. There is room for a few restores of single stores, each of which leaps. The number is
+// random, so that two clusters from one backup differ.
+func (s *Source) reserved() uint64 {
+	const leap = 1 << 21 // the largest of client.Restore
+	var highest uint64
+	for _, lives := range s.names {
+		highest = max(highest, lives[len(lives)-1].Incarnation)
+	}
+	return highest + 4*leap + rand.Uint64N(leap)
 }
 
 // hasErasedLater reports whether the store was created after the point, and has erased streams.
@@ -270,7 +278,7 @@ func (c *Cluster) restoreSchemas(ctx context.Context) error {
 }
 
 // restoreEnded records the stores that were deleted or erased, so that followers learn of them, and proofs remain.
-// Those that were created after the point count as deleted, so that their incarnations are not given out again.
+// Those that were created after the point count as deleted, so that they can be erased.
 func (c *Cluster) restoreEnded(ctx context.Context) error {
 	s := c.Source
 	var all []api.EndedStore

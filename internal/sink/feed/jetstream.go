@@ -102,7 +102,7 @@ func (f *JetStream) Run(ctx context.Context) error {
 	})
 }
 
-// reportOutdated lists the feed in its store. In another cluster, only a restored store can be that.
+// reportOutdated lists the feed in its store. In another cluster, only a restored store or a stand-in can be that.
 func (f *JetStream) reportOutdated(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, storeWait)
 	defer cancel()

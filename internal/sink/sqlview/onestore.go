@@ -76,17 +76,8 @@ func (o *oneStore) stopOutdated(ctx context.Context, why error) error {
 
 func (o *oneStore) reportOutdated(ctx context.Context, inOwnCluster bool) error {
 	read := o.record.Incarnation
-	if !inOwnCluster { // only a restored store can be the view's
+	if !inOwnCluster { // only a restored store can be the view's, or a stand-in in a restored cluster
 		read = 0
-	}
-	if !inOwnCluster && o.cluster.origin != "" { // or one that stands in for a store that the backup lacks
-		ctx, cancel := context.WithTimeout(ctx, askFor)
-		defer cancel()
-		store, err := o.Client.StoreRecord(ctx, o.Store)
-		if err != nil {
-			return err
-		}
-		read = store.Incarnation
 	}
 	return o.store.ReportOutdated(ctx, o.Name, read)
 }

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -8,12 +9,16 @@ import (
 	"testing"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/internal/test/e2e"
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
 // restoredProofs is a shell whose cluster has the stores t-1 and t-2, and in which $NEW is an empty one.
-type restoredProofs struct{ *e2e.ReaderShell }
+type restoredProofs struct {
+	*e2e.ReaderShell
+	fresh *testcluster.Cluster
+}
 
 func startRestoredProofs(t *testing.T) restoredProofs {
 	t.Parallel()
@@ -21,7 +26,7 @@ func startRestoredProofs(t *testing.T) restoredProofs {
 	sh := e2e.NewReaderShell(t, "NATS_URL="+old.Nodes[0].URL(), "NEW=--server="+fresh.Nodes[0].URL())
 	sh.Install("nats", e2e.NATSCLI(t))
 	sh.Paste("for s in t-1 t-2; do quorate store create $s; quorate append $s p T 1; done")
-	return restoredProofs{sh}
+	return restoredProofs{sh, fresh}
 }
 
 const fetchAsCRM = `req es.cluster.write.fetch.crm '{"stores":"t-*","erasures":true,"wait_ms":10000}'` + "\n"
@@ -222,7 +227,8 @@ func TestNoFollowerHasDataOfAStoreWithoutEvents(t *testing.T) {
 	}
 }
 
-// t-3 is new to the backup, and t-2 is deleted in it. The third cluster continues the second.
+// t-3 is new to the backup, and t-2 is deleted in it. t-4 has been in the second cluster before its restore. The third
+// cluster continues the second.
 func TestAStoreThatIsYoungerThanTheBackupGetsAnotherIncarnation(t *testing.T) {
 	p := startRestoredProofs(t)
 	third := "--server=" + testcluster.Start(t, 1).Nodes[0].URL()
@@ -242,14 +248,68 @@ func TestAStoreThatIsYoungerThanTheBackupGetsAnotherIncarnation(t *testing.T) {
 			"position_unknown")
 		return got
 	}
-	p.Paste("quorate store delete t-2; quorate backup --all dir; quorate $NEW restore --all dir")
-	p.Paste("quorate $NEW backup --all second; quorate " + third + " restore --all second")
-	for _, store := range []string{"t-2", "t-3"} {
+	p.Paste(`quorate $NEW store create t-4; quorate $NEW store delete t-4; quorate store delete t-2
+		quorate backup --all dir; quorate $NEW restore --all dir; quorate store create t-4; quorate store delete t-4
+		quorate $NEW backup --all second; quorate ` + third + " restore --all second")
+	for _, store := range []string{"t-2", "t-3", "t-4"} {
 		last := refuses(third, store, refuses("$NEW", store, create("", store)))
 		if p.Paste("quorate " + third + " store delete " + store); create(third, store) != last+1 {
-			t.Errorf("store %s has skipped incarnations twice", store)
+			t.Errorf("store %s does not count on by 1", store)
 		}
 	}
+}
+
+func TestACopyDoesNotPassForALostStore(t *testing.T) {
+	p := startRestoredProofs(t)
+	p.Paste(`quorate backup --all dir; quorate $NEW restore --all dir
+		quorate $NEW store copy t-1 t-3; quorate $NEW restore t-4 dir --from t-1
+		quorate $NEW read t-1 --incarnation 1 --from 1
+		quorate $NEW read t-3 --incarnation $(quorate $NEW store info t-1 --json | jq .incarnation) --from 1`)
+	for _, store := range []string{"t-3", "t-4"} {
+		p.PasteSaying("! quorate $NEW read "+store+" --incarnation 1 --from 1", "position_unknown")
+	}
+}
+
+func TestAnErasureOfALostIncarnationIsRefused(t *testing.T) {
+	p := startRestoredProofs(t)
+	p.PasteSaying(`quorate store erase t-2; quorate backup --all dir; quorate $NEW restore --all dir
+		quorate $NEW store create t-2; quorate $NEW store erase t-2 --incarnation 1
+		! quorate $NEW store erase t-2 --incarnation 2`, "incarnation 2 of store t-2 is not in the backup")
+}
+
+func TestAViewOfALostStoreIsListedByItsStandIn(t *testing.T) {
+	p := startRestoredProofs(t)
+	p.Paste("quorate backup --all dir; quorate $NEW restore --all dir; quorate $NEW store create t-3")
+	run := func() client.ViewStatus {
+		t.Helper()
+		v := &client.View{
+			Store: p.fresh.Client().Store("t-3"), Name: "crm",
+			Load: func(context.Context) (client.Checkpoint, error) {
+				return client.Checkpoint{Incarnation: 1, Position: 1}, nil
+			},
+			Apply: func(context.Context, client.Batch) error { return errors.New("it has continued") },
+		}
+		if err := v.CatchUp(t.Context()); !errors.Is(err, client.ErrStoreRecreated) {
+			t.Fatal(err)
+		}
+		return v.Status()
+	}
+	if err := run().ReportErr; !strings.Contains(fmt.Sprint(err), "a store without events lists no view") {
+		t.Error(err)
+	}
+	p.Paste("quorate $NEW append t-3 p T 1")
+	if err := run().ReportErr; err != nil {
+		t.Error(err)
+	}
+	p.PasteSaying("quorate $NEW subscription list t-3", "crm")
+}
+
+func TestAStoreThatASecondRunAddsKeepsItsReaders(t *testing.T) {
+	p := startRestoredProofs(t)
+	p.Paste(`quorate backup --all log --keep-for 1d; date '+%F %T.%6N' > then
+		quorate store create t-3; quorate append t-3 p T 1; quorate backup --all log
+		quorate $NEW restore --all log --up-to "$(cat then)"; quorate $NEW restore --all log --stores t-3
+		quorate $NEW read t-3 --incarnation 1 --from 1`)
 }
 
 func TestASecondRunRestoresAStoreWhoseStandInIsDeleted(t *testing.T) {
