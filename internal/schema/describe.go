@@ -130,7 +130,7 @@ func (x *domain) addFormats(formats []string) {
 }
 
 func (d *describer) ownDomain(s *subschema) domain {
-	switch d.left -= 4 + 4*len(s.edges); {
+	switch d.left -= 8 + 12*len(s.edges); {
 	case s.values != nil && s.kinds != 0:
 		return domain{values: *s.values}
 	case s.format != "":
