@@ -84,7 +84,8 @@ run: build ## Build, start three nodes in one process, print what to try. Ctrl-C
 build:: ## Build the one binary, static, into bin/.
 	$(GO) build -ldflags "-X main.commit=$$(git describe --tags --long --always --dirty 2>/dev/null)" -o $(BIN) ./cmd/quorate
 
-test:: c-compiler e2e-programs tools build lint unit race virtual e2e vuln ## Run everything: lint, unit and property tests, the race detector, clusters in virtual time and of processes, the examples of the documents.
+test:: c-compiler e2e-programs tools build lint unit race vuln ## Run everything: lint, unit and property tests, the race detector, clusters in virtual time and of processes, the examples of the documents.
+	@$(MAKE) --no-print-directory -j2 virtual e2e
 	@echo "make test: all of it passed"
 
 unit:: ## Unit, property and in-process tests of all packages, for a quick look.
@@ -98,12 +99,13 @@ race:: c-compiler ## Those of them that have goroutines, with the race detector.
 	cd $(E2E) && CGO_ENABLED=1 $(GO) test -vet=off -race ./interop
 
 # go test, with the overlay that package sim needs.
-SIM_TEST = $(GO) run ../sim/gotest -count=1
+# A busy machine does not disturb virtual time, so these tests yield to the others.
+SIM_TEST = nice -n 19 $(GO) run ../sim/gotest -count=1
 # go test, with one package at a time, because some tests with real processes must run alone.
 REAL_TEST = $(GO) test -count=1 -p 1
 
 virtual:: ## Clusters in virtual time: cuts, kills and pauses, also at random and at chosen moments of a wake, a sleep, a transfer, a move and an erasure.
-	cd $(E2E) && $(IN_MEMORY) $(SIM_TEST) -timeout 30m $(E2E_VIRTUAL)
+	cd $(E2E) && $(IN_MEMORY) $(SIM_TEST) -timeout 1h $(E2E_VIRTUAL)
 
 e2e:: $(NATSCLI) e2e-programs history ## Clusters of real processes: kill -9, partitions, power cuts, full disks, rolling restarts; and every marked example of the documents.
 	cd $(E2E) && $(IN_MEMORY) NATS_CLI=$(NATSCLI)/nats $(REAL_TEST) -timeout 30m $(E2E_REAL)
@@ -125,8 +127,8 @@ e2e-programs: # Without root, or without apt-get, the tests that need them say t
 soak:: soak-virtual soak-processes ## All end-to-end tests, of both kinds, with those that take too long for make test: whole sweeps, 2,000 seeds, floods, chaos, more power cuts. make -j2 soak runs the two kinds side by side, in about an hour.
 	@echo "make soak: all of it passed"
 
-soak-virtual:: # A busy machine does not disturb virtual time, so these tests yield to the others.
-	cd $(E2E) && QUORATE_SOAK=1 $(IN_MEMORY) nice $(SIM_TEST) -p 1 -v -timeout 3h $(E2E_VIRTUAL)
+soak-virtual::
+	cd $(E2E) && QUORATE_SOAK=1 $(IN_MEMORY) $(SIM_TEST) -p 1 -v -timeout 3h $(E2E_VIRTUAL)
 
 soak-processes: E2E_PROGRAMS += radosgw:radosgw ceph-mon:ceph-mon ceph-osd:ceph-osd
 soak-processes:: $(NATSCLI) e2e-programs
