@@ -29,7 +29,11 @@ func (a *alternatives) Validate(ctx *jsonschema.ValidatorContext, v value) {
 			continue
 		}
 		own := len(a.misspelt.notes)
-		switch err := ctx.Validate(s, v, nil); {
+		err := ctx.Validate(s, v, nil)
+		if err != nil { // the error is garbage soon, but a check should not fill the collector's headroom
+			a.meter.charge(2 * workToVisit)
+		}
+		switch {
 		case err != nil && fits:
 			a.forgetSpellings(own, len(a.misspelt.notes))
 		case err != nil:

@@ -315,7 +315,7 @@ func (s *subschema) mergeLiterals() {
 	}
 	isRule := func(keyword string) bool { return keyword != "type" && keyword != "const" && keyword != "enum" }
 	for _, e := range choices {
-		if e.keyword != choices[0].keyword || e.to.values == nil || e.to.assumed != nil || e.to.format != "" ||
+		if e.keyword != choices[0].keyword || e.to.values == nil || e.to.assumed != nil ||
 			slices.ContainsFunc(e.to.asserts, isRule) {
 			return
 		}

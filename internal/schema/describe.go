@@ -172,7 +172,7 @@ func (d *describer) either(choices []edge) (x domain) {
 // kindOf names the JSON types, with the values and formats if they are all that the value can be.
 func (d *describer) kindOf(s *subschema) string {
 	x := d.domains.of(s)
-	if d.left < 0 { // x lacks values
+	if d.left -= len(x.values.list) / 32; d.left < 0 { // x may lack values
 		return d.kinds.of(s).list(false)
 	}
 	k, details := x.whole|x.values.kinds(), x.formats
@@ -212,7 +212,7 @@ func (d *describer) fields(path string, s *subschema, above []*subschema, isPart
 			Path: strings.TrimPrefix(path+shorten(name, 80), "."), Kind: d.kindOf(c.schema),
 			Required: c.required, Description: d.descriptionOf(c.schema),
 		}
-		if (isPartial || c.partial) && field.Kind != anyKind.list(false) {
+		if isPartial || c.partial {
 			field.Kind += inSomeCases
 		}
 		d.left -= 70 + len(field.Path) + len(field.Kind) + len(field.Description)

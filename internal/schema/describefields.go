@@ -20,6 +20,14 @@ type child struct {
 
 type children map[string]child
 
+// fieldStep names a field in a path. One whose name is * is quoted, since .* stands for the entries of a map.
+func fieldStep(name string) string {
+	if name == "*" {
+		return `."*"`
+	}
+	return "." + name
+}
+
 // family finds the children of one value.
 type family struct {
 	*describer
@@ -81,7 +89,7 @@ func (f *family) own(s *subschema) children {
 	for _, e := range s.edges {
 		switch {
 		case e.keyword == "properties":
-			add("."+e.name, e.to)
+			add(fieldStep(e.name), e.to)
 		case e.keyword == "prefixItems":
 			add(fmt.Sprintf("[%d]", index), e.to)
 			index++
@@ -96,9 +104,9 @@ func (f *family) own(s *subschema) children {
 		add(".*", joined("anyOf", others...))
 	}
 	for _, name := range s.Required {
-		c := own["."+name]
+		c := own[fieldStep(name)]
 		c.required = true
-		own["."+name] = c
+		own[fieldStep(name)] = c
 	}
 	for name, c := range own {
 		f.charge(name, c)

@@ -72,10 +72,10 @@ func (c *converter) write(n *yaml.Node, depth int) error {
 	if n.Kind == yaml.AliasNode {
 		n = n.Alias
 	}
-	if n.Kind == yaml.ScalarNode {
-		return c.scalar(n)
-	} else if hasOwnTag(n) {
+	if hasOwnTag(n) {
 		return errTag(n)
+	} else if n.Kind == yaml.ScalarNode {
+		return c.scalar(n)
 	}
 	items, brackets := n.Content, "[]"
 	if n.Kind == yaml.MappingNode {
@@ -192,17 +192,17 @@ func (c *converter) scalar(n *yaml.Node) error {
 		}
 		raw, _ := json.Marshal(b) // every bool can be encoded
 		c.out = append(c.out, raw...)
-	case slices.Contains([]string{"!!str", "!!timestamp", "!!binary", "!!merge"}, tag):
-		c.out = appendString(c.out, n.Value)
 	default:
-		return errTag(n)
+		c.out = appendString(c.out, n.Value)
 	}
 	return nil
 }
 
-// hasOwnTag reports whether the node has a tag that is not one of YAML's, such as !include.
+var knownTags = strings.Fields("!!map !!seq !!merge !!str !!int !!float !!bool !!null !!timestamp !!binary")
+
+// hasOwnTag reports whether the node has a tag that means something only to some program, such as !include.
 func hasOwnTag(n *yaml.Node) bool {
-	return n.Kind != yaml.AliasNode && !strings.HasPrefix(n.ShortTag(), "!!")
+	return n.Kind != yaml.AliasNode && !slices.Contains(knownTags, n.ShortTag())
 }
 
 func errTag(n *yaml.Node) error {
