@@ -97,7 +97,7 @@ func (c *Client) Restore(ctx context.Context, store string, b *Backup, o Restore
 // at any position up to which both are equal. empty is the record of the empty store that it replaces, or has only
 // the name and the options.
 func (c *Client) createFor(ctx context.Context, empty *api.StoreRecord, b *Backup, o RestoreOptions) error {
-	same, err := c.sameAs(ctx, empty, b)
+	same, err := c.sameAs(ctx, empty, b, o)
 	if err != nil {
 		return err
 	}
@@ -184,8 +184,10 @@ func (b *Backup) origin() api.SameAs {
 // It omits an incarnation number that a different store of this name has used, so that a client of that store
 // is not mistaken for a client of the backup's store. An empty store of the backup's name is not a different store: it
 // was created in this cluster to stand in for the backup's, and has had no events to read. A restored cluster does not
-// know which of its reserved numbers the name has had, so it omits those of other names.
-func (c *Client) sameAs(ctx context.Context, empty *api.StoreRecord, b *Backup) ([]api.SameAs, error) {
+// know which of its reserved numbers the name has had, so it keeps only those of the name's own past.
+func (c *Client) sameAs(
+	ctx context.Context, empty *api.StoreRecord, b *Backup, o RestoreOptions,
+) ([]api.SameAs, error) {
 	store, same := empty.Store, append(slices.Clone(b.Header.SameAs), b.origin())
 	same = same[max(0, len(same)-api.MaxSameAs):]
 	cluster, err := c.clusterID(ctx)
@@ -200,15 +202,17 @@ func (c *Client) sameAs(ctx context.Context, empty *api.StoreRecord, b *Backup) 
 	if err != nil {
 		return nil, err
 	}
+	isOwnPast := store == b.Header.Store && (o.WholeCluster || who.Origin == b.Header.Cluster)
 	var used []uint64
 	for _, change := range changes {
-		if len(change.On) > 0 || who.Origin != b.Header.Cluster { // else it may be the record of the backup's own store
+		// A restore to an earlier point has recorded the backup's store as deleted, without nodes.
+		if !isOwnPast || len(change.On) > 0 || change.Incarnation != b.Header.Incarnation {
 			used = append(used, change.Incarnation)
 		}
 	}
 	same = slices.DeleteFunc(same, func(s api.SameAs) bool {
 		standIn := store == b.Header.Store && s.Incarnation == empty.Incarnation
-		mayBeUsed := s.Incarnation <= who.Reserved && !s.MayName("", store)
+		mayBeUsed := s.Incarnation <= who.Reserved && !isOwnPast
 		return slices.Contains(used, s.Incarnation) && !standIn || mayBeUsed
 	})
 	if cluster != b.Header.Cluster {

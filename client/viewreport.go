@@ -78,7 +78,7 @@ func (s *Store) ReportOutdated(ctx context.Context, name string, incarnation uin
 	}
 	if len(record.SameAs) == 0 && record.Incarnation != incarnation {
 		who, err := s.client.Whoami(ctx)
-		if err != nil || who.Reserved == 0 || incarnation > who.Reserved && incarnation < record.Incarnation {
+		if err != nil || who.Origin == "" || incarnation > who.Reserved && incarnation < record.Incarnation {
 			return err // the model has a store that was deleted here
 		}
 	}

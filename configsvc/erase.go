@@ -98,17 +98,18 @@ func (x *Eraser) lastToErase(name string, r api.StoreEraseRequest, old entry, ex
 	left := x.s.state.erasures.left[name]
 	n := upTo(left, limit)
 	last, erased := x.s.state.erasures.of(name)
+	isLost := limit <= x.s.state.origin.Reserved
 	switch isKnown := n > 0 && left[n-1].incarnation == limit || last.Incarnation >= limit; {
-	case exists && !isKnown && slices.ContainsFunc(old.sameAs, func(s api.SameAs) bool {
+	case exists && (!isKnown || isLost) && slices.ContainsFunc(old.sameAs, func(s api.SameAs) bool {
 		return s.Incarnation == limit && s.MayName("", name)
 	}):
 		return 0, api.ErrConfigNotFound.With("incarnation %d of store %s is known here only from a "+
 			"backup, which is restored as incarnation %d; nothing was erased; give that one to erase it",
 			limit, name, old.incarnation)
-	case !isKnown && limit <= x.s.state.origin.Reserved:
-		return 0, api.ErrConfigNotFound.With("incarnation %d of store %s is not in the backup from which this cluster "+
-			"was restored; nothing was erased; to have followers forget it, erase the name's newest store, "+
-			"incarnation %d, or a new one if that is erased", limit, name, old.incarnation)
+	case !isKnown && isLost:
+		return 0, api.ErrConfigNotFound.With("this restored cluster has no record of incarnation %d of store %s, "+
+			"so it cannot tell followers to forget it; nothing was erased; if you have created a store in its place, "+
+			"erase that one, and otherwise remove its data from the followers by hand", limit, name)
 	case n > 0:
 		return left[n-1].incarnation, nil
 	case erased:

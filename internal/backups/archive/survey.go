@@ -38,7 +38,7 @@ type Known struct {
 	Key
 	Created, Deleted, Erased time.Time
 	Options                  uint64 // a hash
-	IsRestored               bool   // it was created for a restore
+	IsRestored               bool   // from a backup of its own name
 }
 
 // Begin asks which cluster this is, and returns the time by its clock.
@@ -135,9 +135,11 @@ func (s *Survey) readStores(ctx context.Context) error {
 func (s *Survey) note(change *api.ConfigEvent) {
 	lives := s.stores[change.Store]
 	if n := len(lives); n == 0 || lives[n-1].Incarnation != change.Incarnation {
-		lives = append(lives, &Known{
-			Key: Key{change.Store, change.Incarnation}, Created: change.Time, IsRestored: len(change.SameAs) > 0,
-		})
+		k := &Known{Key: Key{change.Store, change.Incarnation}, Created: change.Time}
+		if n := len(change.SameAs); n > 0 {
+			k.IsRestored = change.SameAs[n-1].MayName("", change.Store)
+		}
+		lives = append(lives, k)
 	}
 	s.stores[change.Store], s.touched[change.Store] = lives, true
 	if k := lives[len(lives)-1]; change.Options == nil {

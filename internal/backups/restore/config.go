@@ -212,7 +212,9 @@ func (s *Source) reserved() uint64 {
 	const leap = 1 << 21 // the largest of client.Restore
 	var highest uint64
 	for _, lives := range s.names {
-		highest = max(highest, lives[len(lives)-1].Incarnation)
+		if last := lives[len(lives)-1].Incarnation; last < 1<<50 { // same_as allows more than can be reserved
+			highest = max(highest, last)
+		}
 	}
 	return highest + 4*leap + rand.Uint64N(leap)
 }

@@ -265,7 +265,10 @@ func TestACopyDoesNotPassForALostStore(t *testing.T) {
 		quorate $NEW store copy t-1 t-3; quorate $NEW restore t-4 dir --from t-1
 		quorate $NEW read t-1 --incarnation 1 --from 1
 		quorate $NEW read t-3 --incarnation $(quorate $NEW store info t-1 --json | jq .incarnation) --from 1`)
-	for _, store := range []string{"t-3", "t-4"} {
+	p.Paste("export OTHER=--server=" + testcluster.Start(t, 1).Nodes[0].URL() + `
+		quorate $OTHER store create t-5; quorate $OTHER append t-5 p T 1; quorate $OTHER backup t-5 other.backup
+		quorate $NEW restore t-5 other.backup`)
+	for _, store := range []string{"t-3", "t-4", "t-5"} {
 		p.PasteSaying("! quorate $NEW read "+store+" --incarnation 1 --from 1", "position_unknown")
 	}
 }
@@ -274,7 +277,21 @@ func TestAnErasureOfALostIncarnationIsRefused(t *testing.T) {
 	p := startRestoredProofs(t)
 	p.PasteSaying(`quorate store erase t-2; quorate backup --all dir; quorate $NEW restore --all dir
 		quorate $NEW store create t-2; quorate $NEW store erase t-2 --incarnation 1
-		! quorate $NEW store erase t-2 --incarnation 2`, "incarnation 2 of store t-2 is not in the backup")
+		! quorate $NEW store erase t-2 --incarnation 2`, "no record of incarnation 2 of store t-2")
+}
+
+func TestAnErasedStandInDoesNotHideTheRestoredStore(t *testing.T) {
+	p := startRestoredProofs(t)
+	p.PasteSaying(`quorate backup --all dir; quorate $NEW restore --all dir --stores t-1
+		quorate $NEW store create t-2; quorate $NEW store delete t-2; quorate $NEW restore --all dir --stores t-2
+		quorate $NEW store erase --deleted t-2; ! quorate $NEW store erase t-2 --incarnation 1`,
+		"known here only from a backup")
+}
+
+func TestAHugeIncarnationDoesNotBlockARestore(t *testing.T) {
+	p := startRestoredProofs(t)
+	p.PasteSaying(`nats req es.config.write.put.odd '{"same_as":[{"incarnation":9000000000000000,"position":0}]}'
+		quorate store delete odd; quorate backup --all dir; quorate $NEW restore --all dir`, "Restored 2 of 2 stores")
 }
 
 func TestAViewOfALostStoreIsListedByItsStandIn(t *testing.T) {
@@ -315,7 +332,8 @@ func TestAStoreThatASecondRunAddsKeepsItsReaders(t *testing.T) {
 func TestASecondRunRestoresAStoreWhoseStandInIsDeleted(t *testing.T) {
 	p := startRestoredProofs(t)
 	p.PasteSaying(`quorate backup --all dir; quorate $NEW restore --all dir --stores t-1; quorate $NEW store delete t-1
-		quorate $NEW store create t-2; quorate $NEW store delete t-2; quorate $NEW restore --all dir`,
+		quorate $NEW store create t-2; quorate $NEW store delete t-2; quorate $NEW store create template
+		quorate $NEW store copy template t-2; quorate $NEW store delete t-2; quorate $NEW restore --all dir`,
 		"Restored 1 of 1 store", "since an earlier restore: t-1.")
 	p.PasteSaying("quorate $NEW read t-2 --incarnation 1 | grep -c T", "1")
 }
