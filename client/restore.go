@@ -190,16 +190,12 @@ func (c *Client) sameAs(
 ) ([]api.SameAs, error) {
 	store, same := empty.Store, append(slices.Clone(b.Header.SameAs), b.origin())
 	same = same[max(0, len(same)-api.MaxSameAs):]
-	cluster, err := c.clusterID(ctx)
-	if err != nil || cluster == b.Header.Cluster && store == b.Header.Store {
+	who, err := c.identity(ctx)
+	if err != nil || who.Cluster == b.Header.Cluster && store == b.Header.Store {
 		return same, err
 	}
 	changes, err := c.changesOf(ctx, store)
 	if err != nil && !errors.Is(err, api.ErrConfigNotFound) {
-		return nil, err
-	}
-	who, err := c.Whoami(ctx)
-	if err != nil {
 		return nil, err
 	}
 	isOwnPast := store == b.Header.Store && (o.WholeCluster || who.Origin == b.Header.Cluster)
@@ -215,7 +211,7 @@ func (c *Client) sameAs(
 		mayBeUsed := s.Incarnation <= who.Reserved && !isOwnPast
 		return slices.Contains(used, s.Incarnation) && !standIn || mayBeUsed
 	})
-	if cluster != b.Header.Cluster {
+	if who.Cluster != b.Header.Cluster {
 		same = same[max(0, len(same)+1-api.MaxSameAs):]
 		same = slices.Insert(same, 0, incarnationLeap(slices.Max(append(used, b.Header.Incarnation))))
 	}

@@ -65,15 +65,20 @@ func (c *Client) Ticket(ctx context.Context) (*api.TicketResponse, error) {
 		request{subject: c.subjects.Read(api.ConfigStore, "ticket", ""), body: struct{}{}})
 }
 
-// clusterID returns the id of the cluster. Every user that may back up a store may call whoami, but not
-// necessarily ClusterInfo.
-func (c *Client) clusterID(ctx context.Context) (string, error) {
+// identity is like Whoami, but has at least the cluster's id if a node does not give that. Every user that may back up
+// a store may call whoami, but not necessarily ClusterInfo.
+func (c *Client) identity(ctx context.Context) (api.WhoamiResponse, error) {
 	if who, err := c.Whoami(ctx); err == nil && who.Cluster != "" {
-		return who.Cluster, nil
+		return *who, nil
 	}
 	info, err := c.ClusterInfo(ctx)
 	if err != nil {
-		return "", err
+		return api.WhoamiResponse{}, err
 	}
-	return info.Cluster, nil
+	return api.WhoamiResponse{Cluster: info.Cluster}, nil
+}
+
+func (c *Client) clusterID(ctx context.Context) (string, error) {
+	who, err := c.identity(ctx)
+	return who.Cluster, err
 }
