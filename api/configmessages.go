@@ -349,8 +349,6 @@ type ConfigEvent struct {
 	Position uint64        `json:"position,omitempty"` // the position among the changes of all records
 	Options  *StoreOptions `json:"options,omitempty"`  // the new options; nil for a deletion
 	On       []string      `json:"on,omitempty"`       // nodes that have a replica after the change
-	// SameAs is set if the change creates a store for a restore, as in its record.
-	SameAs []SameAs `json:"same_as,omitempty"`
 	// RequestID is the id of the submission or transaction that made the change.
 	RequestID string `json:"request_id,omitempty"`
 	// More counts the changes of the same transaction that follow.

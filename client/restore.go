@@ -97,7 +97,7 @@ func (c *Client) Restore(ctx context.Context, store string, b *Backup, o Restore
 // at any position up to which both are equal. empty is the record of the empty store that it replaces, or has only
 // the name and the options.
 func (c *Client) createFor(ctx context.Context, empty *api.StoreRecord, b *Backup, o RestoreOptions) error {
-	same, err := c.sameAs(ctx, empty, b, o)
+	same, err := c.sameAs(ctx, empty, b)
 	if err != nil {
 		return err
 	}
@@ -184,10 +184,8 @@ func (b *Backup) origin() api.SameAs {
 // It omits an incarnation number that a different store of this name has used, so that a client of that store
 // is not mistaken for a client of the backup's store. An empty store of the backup's name is not a different store: it
 // was created in this cluster to stand in for the backup's, and has had no events to read. A restored cluster does not
-// know which of its reserved numbers the name has had, so it keeps only those of the name's own past.
-func (c *Client) sameAs(
-	ctx context.Context, empty *api.StoreRecord, b *Backup, o RestoreOptions,
-) ([]api.SameAs, error) {
+// know which of its reserved numbers the name has had, so it omits those of a backup with another name.
+func (c *Client) sameAs(ctx context.Context, empty *api.StoreRecord, b *Backup) ([]api.SameAs, error) {
 	store, same := empty.Store, append(slices.Clone(b.Header.SameAs), b.origin())
 	same = same[max(0, len(same)-api.MaxSameAs):]
 	who, err := c.identity(ctx)
@@ -198,7 +196,7 @@ func (c *Client) sameAs(
 	if err != nil && !errors.Is(err, api.ErrConfigNotFound) {
 		return nil, err
 	}
-	isOwnPast := store == b.Header.Store && (o.WholeCluster || who.Origin == b.Header.Cluster)
+	isOwnPast := store == b.Header.Store && who.Origin == b.Header.Cluster
 	var used []uint64
 	for _, change := range changes {
 		// A restore to an earlier point has recorded the backup's store as deleted, without nodes.
@@ -208,7 +206,7 @@ func (c *Client) sameAs(
 	}
 	same = slices.DeleteFunc(same, func(s api.SameAs) bool {
 		standIn := store == b.Header.Store && s.Incarnation == empty.Incarnation
-		mayBeUsed := s.Incarnation <= who.Reserved && !isOwnPast
+		mayBeUsed := s.Incarnation <= who.Reserved && store != b.Header.Store
 		return slices.Contains(used, s.Incarnation) && !standIn || mayBeUsed
 	})
 	if who.Cluster != b.Header.Cluster {

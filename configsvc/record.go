@@ -223,7 +223,7 @@ func describe(e api.Event) (*api.ConfigEvent, error) {
 	event := &api.ConfigEvent{
 		Type: api.TypeConfigEvent, ID: e.ID, Time: e.Time,
 		Kind: kindOf(e.Type), Store: e.Stream, Version: e.Version, Incarnation: c.Incarnation, Position: e.Position,
-		RequestID: RequestID(c.Request), More: c.More, Erased: c.Erased, SameAs: c.SameAs,
+		RequestID: RequestID(c.Request), More: c.More, Erased: c.Erased,
 	}
 	if e.Type != eventDeleted {
 		event.Options, event.On = &c.Options, c.nodes()

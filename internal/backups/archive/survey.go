@@ -38,7 +38,6 @@ type Known struct {
 	Key
 	Created, Deleted, Erased time.Time
 	Options                  uint64 // a hash
-	IsRestored               bool   // from a backup of its own name
 }
 
 // Begin asks which cluster this is, and returns the time by its clock.
@@ -82,14 +81,14 @@ func PatternsOf(who *api.WhoamiResponse) []string {
 	return api.BackedUp(who.Grants)
 }
 
-// Of returns what is known of the store, or the zero value.
-func (s *Survey) Of(key Key) Known {
+// Options returns the hash of the store's options.
+func (s *Survey) Options(key Key) uint64 {
 	for _, k := range s.stores[key.Store] {
 		if k.Key == key {
-			return *k
+			return k.Options
 		}
 	}
-	return Known{}
+	return 0
 }
 
 // Update brings the catalogue's lives up to date, and returns those that it has changed. It also returns the change of
@@ -135,11 +134,7 @@ func (s *Survey) readStores(ctx context.Context) error {
 func (s *Survey) note(change *api.ConfigEvent) {
 	lives := s.stores[change.Store]
 	if n := len(lives); n == 0 || lives[n-1].Incarnation != change.Incarnation {
-		k := &Known{Key: Key{change.Store, change.Incarnation}, Created: change.Time}
-		if n := len(change.SameAs); n > 0 {
-			k.IsRestored = change.SameAs[n-1].MayName("", change.Store)
-		}
-		lives = append(lives, k)
+		lives = append(lives, &Known{Key: Key{change.Store, change.Incarnation}, Created: change.Time})
 	}
 	s.stores[change.Store], s.touched[change.Store] = lives, true
 	if k := lives[len(lives)-1]; change.Options == nil {

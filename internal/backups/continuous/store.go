@@ -52,7 +52,7 @@ func (p *Process) isCurrent(s *store) bool {
 		!h.History.Differs(tip.History) && h.Applied == tip.Applied && h.Position == tip.Position &&
 			!s.read.Before(p.survey.Connected)
 	return same && s.hasHead() && h.Erasures == s.Listed &&
-		s.Base != nil && !s.Broken && s.Options == p.survey.Of(s.Key).Options
+		s.Base != nil && !s.Broken && s.Options == p.survey.Options(s.Key)
 }
 
 // plan queues the tasks of a round.
@@ -154,7 +154,7 @@ type section struct {
 
 // catchUp returns the task that reads what has changed in the store.
 func (p *Process) catchUp(s *store) task {
-	sec := &section{store: s, point: p.point, base: s.next, from: s.Tip, options: p.survey.Of(s.Key).Options}
+	sec := &section{store: s, point: p.point, base: s.next, from: s.Tip, options: p.survey.Options(s.Key)}
 	if sec.base == nil && s.Base == nil {
 		sec.base = new(archive.Base)
 	}
@@ -256,7 +256,7 @@ func (p *Process) settle(s *store) task {
 // backUp returns the task that uploads a full backup.
 func (p *Process) backUp(s *store) task {
 	key := s.Key
-	s.fullBusy, s.nextOptions, s.nextErasures = true, p.survey.Of(key).Options, s.head.Erasures
+	s.fullBusy, s.nextOptions, s.nextErasures = true, p.survey.Options(key), s.head.Erasures
 	return func(ctx context.Context) func() {
 		base, err := p.uploadFull(ctx, key)
 		return func() {

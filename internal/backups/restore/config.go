@@ -69,7 +69,7 @@ func (t *target) admit(ctx context.Context, o *Opened, byName bool) error {
 		// here in order to erase it may have any incarnation.
 		wasHere := l.Deleted.After(l.Created)
 		isErased := (l.Incarnation >= h.Incarnation || wasHere) && !l.Erased.IsZero()
-		isDeleted := t.survey.Of(l.Key).IsRestored && wasHere
+		isDeleted := l.Incarnation > h.Incarnation && wasHere
 		switch {
 		case isErased && byName && !t.has(h.Store):
 			return errors.New("a store of that name was erased in this cluster; if it was not this tenant's, " +
@@ -80,8 +80,8 @@ func (t *target) admit(ctx context.Context, o *Opened, byName bool) error {
 			continue
 		}
 		erasures, err := t.survey.ReadErasures(ctx, l.Key, 0, true)
-		if n := len(erasures.List); n > 0 && !isDeleted { // it was not restored from this backup
-			o.Warnings = append(o.Warnings, fmt.Sprintf("another store of this name has erased %s in this cluster; "+
+		if n := len(erasures.List); n > 0 {
+			o.Warnings = append(o.Warnings, fmt.Sprintf("a deleted store of this name has erased %s in this cluster; "+
 				"streams of the same names are erased in this one too", english.Count(n, "stream")))
 		}
 		if o.Erased = append(o.Erased, erasures.List...); err != nil {

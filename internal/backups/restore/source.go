@@ -75,7 +75,7 @@ const (
 	Deleted      = "deleted"
 	CreatedLater = "created later"
 	OtherCluster = "of another cluster"
-	DeletedHere  = "deleted or erased in this cluster since an earlier restore"
+	DeletedHere  = "deleted or erased here under that name (--stores NAME restores a deleted one)"
 )
 
 func (l *LeftOut) Error() string {

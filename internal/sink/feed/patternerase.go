@@ -123,7 +123,8 @@ func (p *purger) isForeign(m *message) bool {
 var errDenied = errors.New("the messages of the erased store stay, since the stream of JetStream denies purges")
 
 var errOtherCluster = errors.New("a store of this name was erased, but its messages are from another cluster, " +
-	"so they stay; if they are that store's, purge its subjects, and restart the feed")
+	"so they stay; if they are that store's, purge its subjects, and restart the feed. If a later store has the " +
+	"name, that would remove its messages for good, so give the feed a new stream instead")
 
 // keep warns once that the messages of an erased store stay.
 func (p *patternFeed) keep(store string, why error) error {

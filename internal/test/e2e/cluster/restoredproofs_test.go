@@ -265,10 +265,7 @@ func TestACopyDoesNotPassForALostStore(t *testing.T) {
 		quorate $NEW store copy t-1 t-3; quorate $NEW restore t-4 dir --from t-1
 		quorate $NEW read t-1 --incarnation 1 --from 1
 		quorate $NEW read t-3 --incarnation $(quorate $NEW store info t-1 --json | jq .incarnation) --from 1`)
-	p.Paste("export OTHER=--server=" + testcluster.Start(t, 1).Nodes[0].URL() + `
-		quorate $OTHER store create t-5; quorate $OTHER append t-5 p T 1; quorate $OTHER backup t-5 other.backup
-		quorate $NEW restore t-5 other.backup`)
-	for _, store := range []string{"t-3", "t-4", "t-5"} {
+	for _, store := range []string{"t-3", "t-4"} {
 		p.PasteSaying("! quorate $NEW read "+store+" --incarnation 1 --from 1", "position_unknown")
 	}
 }
@@ -329,13 +326,20 @@ func TestAStoreThatASecondRunAddsKeepsItsReaders(t *testing.T) {
 		quorate $NEW read t-3 --incarnation 1 --from 1`)
 }
 
-func TestASecondRunRestoresAStoreWhoseStandInIsDeleted(t *testing.T) {
+func TestATenantThatMovesIntoARestoredClusterKeepsItsReaders(t *testing.T) {
 	p := startRestoredProofs(t)
-	p.PasteSaying(`quorate backup --all dir; quorate $NEW restore --all dir --stores t-1; quorate $NEW store delete t-1
-		quorate $NEW store create t-2; quorate $NEW store delete t-2; quorate $NEW store create template
-		quorate $NEW store copy template t-2; quorate $NEW store delete t-2; quorate $NEW restore --all dir`,
-		"Restored 1 of 1 store", "since an earlier restore: t-1.")
-	p.PasteSaying("quorate $NEW read t-2 --incarnation 1 | grep -c T", "1")
+	p.Paste("export OTHER=--server=" + testcluster.Start(t, 1).Nodes[0].URL() + `
+		quorate backup --all dir; quorate $NEW restore --all dir
+		quorate $OTHER store create t-5; quorate $OTHER append t-5 p T 1; quorate $OTHER backup t-5 other.backup
+		quorate $NEW restore t-5 other.backup; quorate $NEW read t-5 --incarnation 1 --from 1`)
+}
+
+func TestASecondRunSaysHowToRestoreAStoreWhoseStandInIsDeleted(t *testing.T) {
+	p := startRestoredProofs(t)
+	p.PasteSaying(`quorate backup --all dir; quorate $NEW restore --all dir --stores t-1
+		quorate $NEW store create t-2; quorate $NEW store delete t-2; quorate $NEW restore --all dir`,
+		"Restored 1 of 1 store", "(--stores NAME restores a deleted one): t-2.")
+	p.Paste("quorate $NEW restore --all dir --stores t-2; quorate $NEW read t-2 --incarnation 1 --from 1")
 }
 
 func TestAStreamThatWasErasedInAStandInStaysErased(t *testing.T) {
@@ -344,7 +348,7 @@ func TestAStreamThatWasErasedInAStandInStaysErased(t *testing.T) {
 		quorate $NEW stream erase t-1 p; quorate $NEW store delete t-1; quorate $NEW restore --all dir --stores t-1
 		quorate $NEW store create t-2; quorate $NEW append t-2 p T 2; quorate $NEW stream erase t-2 p
 		quorate $NEW store delete t-2; quorate $NEW restore --all dir --stores t-2`,
-		"store t-2: another store of this name has erased 1 stream")
+		"store t-2: a deleted store of this name has erased 1 stream")
 	p.PasteSaying("quorate $NEW export t-1 | wc -l; quorate $NEW export t-2 | wc -l", "0\n0\n")
 	p.PasteSaying("quorate $NEW store erase t-1; ! quorate $NEW restore --all dir --stores t-1",
 		"NOT RESTORED: store t-1: a store of that name was erased")
