@@ -9,8 +9,6 @@ import (
 	"strings"
 
 	"github.com/santhosh-tekuri/jsonschema/v6"
-
-	"github.com/quorate/quorate/api"
 )
 
 // maxHeight bounds the subschemas that apply to one value within one another, and so the validator's stack.
@@ -121,6 +119,7 @@ func (b *builder) fill(s *subschema) {
 		b.lint.shadowed(s, ref, b.doc)
 	}
 	s.Description, _ = raw["description"].(string)
+	s.isRepeat = raw[repeatMark] != nil
 	if v, has := raw["default"]; has {
 		s.assumed = new(memberOf(v))
 	}
@@ -329,57 +328,4 @@ func (s *subschema) mergeLiterals() {
 	if count == len(set.list) {
 		s.values, s.kinds, s.edges = set, set.kinds(), nil
 	}
-}
-
-const topHint = `the top of the file must be an object whose properties are the event types, as in ` +
-	`{"properties": {"OrderPlaced": {…}}}`
-
-// otherTypes are the rules that a part of the top has for event types, apart from those under their names.
-type otherTypes struct {
-	named    map[string]*jsonschema.Schema
-	patterns []edge
-	rest     *subschema // for the types that it neither names nor matches; may be nil
-}
-
-// envelope builds the top of a file, against which an event is checked as {type: data}.
-type envelope struct {
-	*builder
-	file   *File
-	copies map[*subschema]*subschema
-}
-
-// copyOf returns a part of the top without required, which would ask each event for all types.
-func (x *envelope) copyOf(s *subschema) *subschema {
-	if c := x.copies[s]; c != nil {
-		return c
-	}
-	for _, keyword := range s.asserts {
-		if !slices.Contains([]string{
-			"type", "properties", "patternProperties", "additionalProperties", "unevaluatedProperties", "required",
-			"propertyNames", "allOf", "$ref",
-		}, keyword) || s.kinds&kindObject == 0 {
-			x.refuse(s, "has %s, but %s", keyword, topHint)
-		}
-	}
-	c := new(*s)
-	c.Schema, c.edges, c.isChoice = new(*s.Schema), slices.Clone(s.edges), false
-	c.Required, c.isTop, x.copies[s] = nil, true, c
-	o := otherTypes{s.Properties, s.under("patternProperties"), s.child("additionalProperties")}
-	if o.patterns != nil || o.rest != nil {
-		x.file.others = append(x.file.others, o)
-	}
-	for i, e := range c.edges {
-		switch {
-		case e.inPlace():
-			c.edges[i].to = x.copyOf(e.to)
-		case e.keyword != "properties":
-			x.file.describesOthers = x.file.describesOthers || !e.to.isAnything() && !e.to.isNothing() ||
-				e.keyword == "patternProperties"
-		case api.CheckEventType(e.name) != nil:
-			x.refuse(s, "names a type that no event can have: %s", api.CheckEventType(e.name).Description)
-		default:
-			x.file.types[e.name] = append(x.file.types[e.name], e.to)
-		}
-	}
-	return c
 }

@@ -142,8 +142,8 @@ func (c *comparison) assumptions(p pair, at spot) {
 func (c *comparison) defaultsOf(s *subschema) *valueSet {
 	if c.defaults[s] == nil {
 		set := new(valueSet)
-		if c.defaults[s] = set; s.assumed != nil {
-			if s.assumed.kind != kindNull { // readers treat a missing field like null anyway
+		if c.defaults[s] = set; s.assumed != nil || s.isRepeat {
+			if s.assumed != nil && s.assumed.kind != kindNull { // readers treat a missing field like null anyway
 				set.add(*s.assumed)
 			}
 			return set

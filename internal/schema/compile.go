@@ -25,7 +25,6 @@ type File struct {
 	root            *subschema
 	types           map[string][]*subschema // what the file says of each event type that it names
 	fields          map[string]bool         // the names of all properties; any other name in an event may be data
-	others          []otherTypes            // of the parts of the top that have such rules
 	describesOthers bool                    // it has a schema for types that it does not name
 	copies          sync.Pool               // of *metered
 }

@@ -368,6 +368,49 @@ func TestADescriptionHasAllRulesOfTheTop(t *testing.T) {
 	}
 }
 
+func TestADescriptionHasTheTopsRulesForNamesAndUnevaluatedTypes(t *testing.T) {
+	const rest = `"unevaluatedProperties":{"type":"string"}`
+	for top, want := range map[string]string{
+		`"propertyNames":{"pattern":"^A"}`:           "A anything, B nothing",
+		`"allOf":[{"propertyNames":{"enum":["B"]}}]`: "A nothing, B anything",
+		rest:                       "A anything, B anything",
+		`"allOf":[{` + rest + `}]`: "A string, B string",
+		`"allOf":[{"unevaluatedProperties":false}]`:                         "A nothing, B nothing",
+		`"allOf":[{` + rest + `,"allOf":[{"properties":{"A":{}}}]}]`:        "A anything, B string",
+		`"allOf":[{` + rest + `,"patternProperties":{"B":{}}}]`:             "A string, B anything",
+		`"allOf":[{` + rest + `,"additionalProperties":true}]`:              "A anything, B anything",
+		`"allOf":[{` + rest + `,"allOf":[{"unevaluatedProperties":true}]}]`: "A anything, B anything",
+	} {
+		f := mustCompile(t, `{"properties":{"A":{},"B":{}},`+top+`}`)
+		var got []string
+		for _, e := range f.Describe() {
+			got = append(got, e.Name+" "+e.Kind)
+			if text, number := verdict(f, e.Name, `"a"`), verdict(f, e.Name, "1"); (text == "") != (e.Kind != "nothing") ||
+				(number == "") != (e.Kind == "anything") {
+				t.Errorf("%s: %s is described as %s, but the verdicts are %q and %q", top, e.Name, e.Kind, text, number)
+			}
+		}
+		if strings.Join(got, ", ") != want {
+			t.Errorf("%s: %q, want %q", top, got, want)
+		}
+	}
+}
+
+func TestARepeatedTypeHasOnlyItsOwnAnnotations(t *testing.T) {
+	const node = `"$id":"Node","type":"object","properties":{"next":{"$ref":"Node"}}}`
+	file := func(second string) *File {
+		return mustCompile(t, `{"properties":{"A":{"description":"The first.","deprecated":true,"default":{},`+node+
+			`,"B":{`+second+node+`}}`)
+	}
+	plain := file("")
+	if got := plain.Describe(); got[0].Description != "Deprecated. The first." || got[1].Description != "" {
+		t.Errorf("%+v", got)
+	}
+	if got := Compare(plain, file(`"default":{},`)); len(got) != 1 || !strings.Contains(got[0], "B: the data changes its default") {
+		t.Errorf("%q", got)
+	}
+}
+
 func TestADescriptionSaysIfRecursionHidesFields(t *testing.T) {
 	for more, want := range map[string]bool{`{}`: false, `{"properties":{"depth":{}}}`: true} {
 		f := mustCompile(t, withDefs(`"a":{"properties":{"next":{"allOf":[`+more+`,{"$ref":"#/$defs/a"}]}}}`))

@@ -19,7 +19,7 @@ const (
 func (f *File) Describe() []api.EventSchema {
 	types := make([]api.EventSchema, 0, len(f.types))
 	left, admitted := maxDescribedBytes, admittedKinds()
-	remarks, top := remarksOf(admitted), topRules{file: f, meter: &meter{next: maxWork}}
+	remarks, top := remarksOf(admitted), topRulesOf(f)
 	for _, name := range sortedKeys(f.types) {
 		left -= 100 + len(name)
 	}
@@ -40,32 +40,6 @@ func (f *File) Describe() []api.EventSchema {
 	return types
 }
 
-// topRules finds all that the top of a file applies to an event type.
-type topRules struct {
-	file     *File
-	meter    *meter
-	matchers map[*pattern]*matcher
-}
-
-func (x *topRules) of(typ string) *subschema {
-	rules := slices.Clone(x.file.types[typ])
-	for _, part := range x.file.others {
-		isCovered := part.named[typ] != nil
-		for _, e := range part.patterns {
-			if x.matchers[e.pattern] == nil {
-				put(&x.matchers, e.pattern, newMatcher(e.pattern, x.meter))
-			}
-			if x.meter.charge(workToVisit); x.matchers[e.pattern].MatchString(typ) {
-				rules, isCovered = append(rules, e.to), true
-			}
-		}
-		if x.meter.charge(workToVisit); !isCovered && part.rest != nil {
-			rules = append(rules, part.rest)
-		}
-	}
-	return joined("allOf", rules...)
-}
-
 // describer describes one event type.
 type describer struct {
 	event   api.EventSchema
@@ -79,13 +53,21 @@ type describer struct {
 type remark struct {
 	text       string
 	deprecated bool
+	isWhole    bool // its parts add nothing; see subschema.isRepeat
 }
 
 // remarksOf summarizes the first description among the parts. That of an alternative counts if all have the same.
 func remarksOf(admitted *summary[kinds]) *summary[remark] {
 	x := &summary[remark]{
-		own:  func(s *subschema) remark { return remark{shorten(s.Description, maxDescription), s.Deprecated} },
-		both: func(a, b remark) remark { return remark{cmp.Or(a.text, b.text), a.deprecated || b.deprecated} },
+		own: func(s *subschema) remark {
+			return remark{shorten(s.Description, maxDescription), s.Deprecated, s.isRepeat}
+		},
+		both: func(a, b remark) remark {
+			if a.isWhole {
+				return a
+			}
+			return remark{text: cmp.Or(a.text, b.text), deprecated: a.deprecated || b.deprecated}
+		},
 	}
 	x.either = func(choices []edge) (common remark) {
 		choices = slices.DeleteFunc(choices, func(e edge) bool { return admitted.of(e.to) == kindNull })

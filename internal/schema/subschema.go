@@ -26,6 +26,7 @@ type subschema struct {
 	// The library copies a value's names for it, since it or a subschema around it asks which are unevaluated.
 	isTracked bool
 	isTop     bool // its properties are event types
+	isRepeat  bool // it repeats a type with its $id, and refers to the first copy, whose annotations are not its own
 	isChoice  bool // it is under anyOf, oneOf, if or not, so its tags are checked first
 }
 

@@ -79,10 +79,13 @@ func surveyOf(doc value) (*survey, error) {
 			continue
 		}
 		maps.DeleteFunc(o, func(keyword string, _ value) bool { return !slices.Contains(describing, keyword) })
-		o["$ref"] = id
+		o["$ref"], o[repeatMark] = id, true
 	}
 	return s, nil
 }
+
+// repeatMark is the keyword by which the builder knows a repeated type. No file has it, since it is not UTF-8.
+const repeatMark = "x-\xff"
 
 // hasReferences reports whether the meaning of a subschema may depend on its $id.
 func hasReferences(v value) bool {
