@@ -31,7 +31,7 @@ func (a *alternatives) Validate(ctx *jsonschema.ValidatorContext, v value) {
 		own := len(a.misspelt.notes)
 		err := ctx.Validate(s, v, nil)
 		if err != nil { // the error is garbage soon, but a check should not fill the collector's headroom
-			a.meter.charge(2 * workToVisit)
+			a.meter.charge(workPerError)
 		}
 		switch {
 		case err != nil && fits:
@@ -85,6 +85,7 @@ type negation struct {
 
 func (n negation) Validate(ctx *jsonschema.ValidatorContext, v value) {
 	if n.holds(ctx, n.schema, v) {
+		n.meter.charge(workPerError)
 		ctx.AddError(&kind.Not{})
 	}
 }

@@ -119,7 +119,7 @@ func (b *builder) fill(s *subschema) {
 		b.lint.shadowed(s, ref, b.doc)
 	}
 	s.Description, _ = raw["description"].(string)
-	s.isRepeat = raw[repeatMark] != nil
+	_, s.isRepeat = raw["x-repeat"].(repeatMark)
 	if v, has := raw["default"]; has {
 		s.assumed = new(memberOf(v))
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"math"
 	"math/big"
 	"slices"
 )
@@ -11,6 +12,7 @@ import (
 const (
 	maxBreaks      = 20
 	maxCompareWork = 60_000_000
+	workPerPair    = 3000 // of subschemas, apart from their edges
 )
 
 // Compare returns the changes from one file to the next that can break writers or readers. It allows only what it
@@ -28,7 +30,7 @@ func Compare(old, next *File) (breaks []string) {
 func compareWithin(work int64, run func(*comparison)) (c *comparison, finished bool) {
 	c = &comparison{
 		meter: &meter{used: maxWork - work, next: maxWork}, kinds: admittedKinds(),
-		defaults: map[*subschema]*valueSet{}, done: map[compared]bool{},
+		defaults: map[*subschema]*valueSet{}, done: map[compared]bool{}, outlines: outlines{},
 	}
 	c.tags = summary[tagSet]{own: ownTags, both: c.addTags, either: c.commonTags}
 	return c, withinWork(func() { run(c) })
@@ -75,6 +77,7 @@ type comparison struct {
 	kinds    *summary[kinds]
 	tags     summary[tagSet]
 	defaults map[*subschema]*valueSet
+	outlines outlines
 	done     map[compared]bool
 	order    []compared // of done
 	breaks   []string
@@ -186,7 +189,7 @@ func (c *comparison) part(p pair, at spot) {
 	}
 	p.old, p.next = c.asAlternative(p.old, p.next), c.asAlternative(p.next, p.old)
 	old, next := p.old, p.next
-	c.meter.charge(2*workPerNumber + workPerValue*(len(old.edges)+len(next.edges)+len(old.Required)+len(next.Required)))
+	c.meter.charge(workPerPair + workPerValue*(len(old.edges)+len(next.edges)+len(old.Required)+len(next.Required)))
 	at.around = append(slices.Clip(at.around), old)
 	// An enum may have gained a type, and the top of a file is always an object.
 	if was, is := old.kinds, next.kinds; at.depth > 0 && old.values == nil && next.values == nil &&
@@ -258,22 +261,19 @@ type bound struct {
 	exclusive bool
 }
 
-func countBound(n *int) bound {
-	if n == nil {
-		return bound{}
-	}
-	return bound{at: big.NewRat(int64(*n), 1)}
-}
-
-func leastCount(n *int) bound { return countBound(cmp.Or(n, new(0))) }
-
 // tighter returns 1 if a admits less than b, and -1 if it admits more. sign is 1 for lower limits, and -1 for upper.
 func tighter(a, b bound, sign int) int {
-	rank := func(is bool) int { return map[bool]int{true: 1}[is] }
 	if a.at == nil || b.at == nil {
-		return rank(a.at != nil) - rank(b.at != nil)
+		return oneIf(a.at != nil) - oneIf(b.at != nil)
 	}
-	return cmp.Or(sign*a.at.Cmp(b.at), rank(a.exclusive)-rank(b.exclusive))
+	return cmp.Or(sign*a.at.Cmp(b.at), oneIf(a.exclusive)-oneIf(b.exclusive))
+}
+
+func oneIf(is bool) int {
+	if is {
+		return 1
+	}
+	return 0
 }
 
 func numberBound(inclusive, exclusive *big.Rat, sign int, k kinds) bound {
@@ -289,23 +289,25 @@ func numberBound(inclusive, exclusive *big.Rat, sign int, k kinds) bound {
 
 func (c *comparison) bounds(p pair, at spot) {
 	was, is := p.old, p.next
+	least := func(s *subschema) bound { return numberBound(s.Minimum, s.ExclusiveMinimum, 1, s.kinds) }
+	most := func(s *subschema) bound { return numberBound(s.Maximum, s.ExclusiveMaximum, -1, s.kinds) }
+	rise := func(from, to *int, absent int) int { return cmp.Compare(*cmp.Or(to, &absent), *cmp.Or(from, &absent)) }
 	for _, b := range []struct {
-		name string
-		sign int
-		of   func(*subschema) bound
+		name   string
+		change int // as from tighter
 	}{
-		{"minimum", 1, func(s *subschema) bound { return numberBound(s.Minimum, s.ExclusiveMinimum, 1, s.kinds) }},
-		{"maximum", -1, func(s *subschema) bound { return numberBound(s.Maximum, s.ExclusiveMaximum, -1, s.kinds) }},
-		{"minLength", 1, func(s *subschema) bound { return leastCount(s.MinLength) }},
-		{"maxLength", -1, func(s *subschema) bound { return countBound(s.MaxLength) }},
-		{"minItems", 1, func(s *subschema) bound { return leastCount(s.MinItems) }},
-		{"maxItems", -1, func(s *subschema) bound { return countBound(s.MaxItems) }},
-		{"minProperties", 1, func(s *subschema) bound { return leastCount(s.MinProperties) }},
-		{"maxProperties", -1, func(s *subschema) bound { return countBound(s.MaxProperties) }},
-		{"minContains", 1, func(s *subschema) bound { return countBound(cmp.Or(s.MinContains, new(1))) }},
-		{"maxContains", -1, func(s *subschema) bound { return countBound(s.MaxContains) }},
+		{"minimum", tighter(least(is), least(was), 1)},
+		{"maximum", tighter(most(is), most(was), -1)},
+		{"minLength", rise(was.MinLength, is.MinLength, 0)},
+		{"maxLength", -rise(was.MaxLength, is.MaxLength, math.MaxInt)},
+		{"minItems", rise(was.MinItems, is.MinItems, 0)},
+		{"maxItems", -rise(was.MaxItems, is.MaxItems, math.MaxInt)},
+		{"minProperties", rise(was.MinProperties, is.MinProperties, 0)},
+		{"maxProperties", -rise(was.MaxProperties, is.MaxProperties, math.MaxInt)},
+		{"minContains", rise(was.MinContains, is.MinContains, 1)},
+		{"maxContains", -rise(was.MaxContains, is.MaxContains, math.MaxInt)},
 	} {
-		if change := tighter(b.of(is), b.of(was), b.sign); change > 0 || change < 0 && p.exact {
+		if b.change > 0 || b.change < 0 && p.exact {
 			c.add(at, "gets a stricter %s", b.name)
 		}
 	}

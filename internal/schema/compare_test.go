@@ -215,10 +215,21 @@ func TestChange(t *testing.T) {
 }
 
 func TestTheLargestFilesCanBeCompared(t *testing.T) {
-	for name, n := range map[string]int{"models": 240, "fields": 3000} {
+	for name, n := range map[string]int{"models": 240, "fields": 3000, "tagged alternatives": 350} {
 		old, next := mustCompile(t, worstFiles()[name](n)), mustCompile(t, worstFiles()[name](n+1))
 		if breaks := Compare(old, next); breaks != nil {
 			t.Errorf("%s: %q", name, breaks)
 		}
+	}
+}
+
+func TestComparingIsLinearInFields(t *testing.T) {
+	workFor := func(n int) int64 {
+		f := mustCompile(t, worstFiles()["fields"](n))
+		c, _ := compareWithin(maxWork, func(c *comparison) { c.value(pair{old: f.root, next: f.root}, spot{}) })
+		return c.meter.used
+	}
+	if few, many := workFor(300), workFor(3000); many > 11*few {
+		t.Errorf("300 fields need %d units of work, and 3,000 need %d", few, many)
 	}
 }

@@ -97,6 +97,7 @@ func (c *comparison) alternatives(p pair, at spot, keyword string) {
 	areBlurred := func(a, b edge) bool { return !(isEnum(a) && isEnum(b)) && !c.differ(a.to, b.to, kinds, everyTag) }
 	for i, j := range successors { // one that overlaps another must not grow, or it would admit what that refuses
 		overlaps := false
+		c.meter.charge(20 * len(successors))
 		for other, k := range successors {
 			overlaps = overlaps || j >= 0 && k >= 0 && other != i && (k != j && areBlurred(is[k], is[j]) ||
 				k == j && areBlurred(was[other], was[i]))

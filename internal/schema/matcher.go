@@ -42,6 +42,15 @@ func (x *matcher) MatchString(s string) bool {
 	return x.run(s, 0, true)
 }
 
+// textRule is the matcher of the keyword pattern, where a mismatch is an error.
+type textRule struct{ *matcher }
+
+func (r textRule) MatchString(s string) bool {
+	matches := r.matcher.MatchString(s)
+	r.meter.charge(workPerError * oneIf(!matches))
+	return matches
+}
+
 var scientific = regexp.MustCompile(`^[+-]?\d{1,60}(\.\d{1,60})?[eE][+-]?\d{1,2}$`)
 
 // withoutExponent writes out a number such as 1E+3. Pydantic sends those, although its patterns have no exponent.
@@ -79,7 +88,7 @@ func (x *matcher) holds(s string, at int) bool {
 
 // run reports whether a match begins at the position, or later if it floats. A lookbehind fills ends instead.
 func (x *matcher) run(s string, at int, floats bool) bool {
-	x.meter.charge(workPerField + x.size)
+	x.meter.charge(workPerValue + x.size)
 	floats = floats && !x.anchored
 	before := rune(-1)
 	if at > 0 {

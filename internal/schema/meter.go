@@ -9,7 +9,8 @@ const (
 	// A request may use maxWork, and this much for each byte of its events. Ordinary events need less than half of it.
 	workPerByte = 250
 
-	workToVisit   = 300 // apply a subschema to a value, and keep its error
+	workToVisit   = 300 // apply a subschema to a value, and keep the error of its guard
+	workPerError  = 700 // keep another error, and look at it later
 	workPerLevel  = 50  // added for each level of the event, since an error has a copy of its path
 	workPerValue  = 130 // decode a value
 	workPerObject = 900 // added for an object with fields, whose map has room for eight

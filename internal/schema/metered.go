@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/santhosh-tekuri/jsonschema/v6"
 	"github.com/santhosh-tekuri/jsonschema/v6/kind"
@@ -62,7 +63,7 @@ func (m *metered) copyOf(s *subschema) *jsonschema.Schema {
 	c.Format = &jsonschema.Format{Validate: g.check}
 	c.Types, c.Const, c.Enum, c.UniqueItems = nil, nil, nil, false
 	if c.Pattern = nil; s.pattern != nil {
-		c.Pattern = m.matcherOf(s.pattern)
+		c.Pattern = textRule{m.matcherOf(s.pattern)}
 	}
 	if s.isChoice {
 		g.tags = m.tagsOf(s)
@@ -197,6 +198,7 @@ type guard struct {
 	tags    []edge // checked first, so that the library does not descend into each alternative
 
 	inPlace, perField, perItem int // how many subschemas may apply to the value, to a field, and to an item
+	parts                      int // of inPlace, those whose error the library would keep within another
 	lookUps                    int // of names in an object
 
 	above, below float64 // the bounds of a number, rounded
@@ -216,6 +218,7 @@ func (g *guard) count(e edge) {
 	switch {
 	case e.inPlace():
 		g.inPlace++
+		g.parts += oneIf(e.keyword != "anyOf" && e.keyword != "oneOf") // alternatives pay when they fail
 		g.lookUps += len(e.name) / longName
 	case e.keyword == "contains": // it is two subschemas
 		g.perItem += 2
@@ -242,6 +245,11 @@ func (wrongTag) Error() string { return "enum" }
 // manyFields is the size from which an object pays for an error in each field.
 const manyFields = 32
 
+// workOfCount pays for the errors that the library will keep for a length or a size. It has no hook after them.
+func workOfCount(n int, least, most *int) int {
+	return workPerError * (oneIf(least != nil && n < *least) + oneIf(most != nil && n > *most))
+}
+
 func (g *guard) check(v value) error {
 	size, work := 0, 0
 	switch v := v.(type) {
@@ -250,16 +258,19 @@ func (g *guard) check(v value) error {
 		if size > manyFields && len(g.edges) > 0 {
 			work *= 3
 		}
+		work += workOfCount(size, g.MinProperties, g.MaxProperties)
 	case []value:
 		size, work = len(v), len(v)*(1+3*g.perItem)*g.visit
+		work += workOfCount(size, g.MinItems, g.MaxItems)
 	case string:
 		if work = len(v) / 2; g.MinLength != nil || g.MaxLength != nil {
-			work = 3 * len(v)
+			g.meter.charge(len(v))
+			work = 2*len(v) + workOfCount(utf8.RuneCountInString(v), g.MinLength, g.MaxLength)
 		}
 	case json.Number:
-		g.meter.charge(len(v))
-		work = g.workOfBounds(v)
+		g.meter.charge(workPerField + len(v))
 		g.setBounds(v)
+		work = g.workOfBounds(v)
 	}
 	if g.isTracked {
 		g.meter.charge(2 * workPerField * size * (1 + g.inPlace))
@@ -289,7 +300,7 @@ func (g *guard) check(v value) error {
 			return wrong
 		}
 	}
-	g.meter.charge(work + g.inPlace*g.visit + len(g.asserts)*g.visit/8)
+	g.meter.charge(work + (g.inPlace+g.parts)*g.visit + len(g.asserts)*g.visit/8)
 	if text, is := v.(string); is && g.checked != nil {
 		if g.meter.charge(workPerNumber); !g.checked.fits(text) {
 			return broken("format")
@@ -341,17 +352,19 @@ func (g *guard) setBounds(n json.Number) {
 	}
 }
 
+// workOfBounds is the library's work for the bounds that setBounds has left to it.
 func (g *guard) workOfBounds(n json.Number) (work int) {
-	for _, bound := range []*big.Rat{g.Minimum, g.Maximum, g.ExclusiveMinimum, g.ExclusiveMaximum, g.MultipleOf} {
+	c := g.guarded
+	for _, bound := range []*big.Rat{c.Minimum, c.Maximum, c.ExclusiveMinimum, c.ExclusiveMaximum, c.MultipleOf} {
 		if bound != nil {
-			work += workPerNumber/4 + bound.Num().BitLen() + bound.Denom().BitLen()
+			work += workPerNumber + bound.Num().BitLen() + bound.Denom().BitLen()
 		}
 	}
 	if work > 0 {
 		work += int(workOfNumber(n))
 	}
 	if g.MultipleOf != nil {
-		work *= 3
+		work *= 2
 	}
 	return work
 }

@@ -12,21 +12,25 @@ type surroundings struct {
 // surroundingsOf leaves out the alternatives beside one through which the value was reached.
 func (c *comparison) surroundingsOf(at spot) surroundings {
 	x, seen := surroundings{comparison: c}, map[*subschema]bool{}
-	isOnPath := func(e edge) bool { return slices.Contains(at.around, e.to.resolved()) }
 	var add func(s *subschema)
 	add = func(s *subschema) {
+		c.meter.charge(workPerField)
 		if s = s.resolved(); seen[s] {
 			return
 		}
-		c.meter.charge(workPerValue + 40*len(s.edges))
+		c.meter.charge(2*workPerValue + 20*len(at.around))
 		seen[s], x.all = true, append(x.all, s)
-		hasChosen := map[string]bool{
-			"anyOf": slices.ContainsFunc(s.under("anyOf"), isOnPath),
-			"oneOf": slices.ContainsFunc(s.under("oneOf"), isOnPath),
+		o := c.outlines.of(s)
+		for _, part := range o.parts {
+			add(part)
 		}
-		for _, e := range s.edges {
-			if e.inPlace() && (!hasChosen[e.keyword] || isOnPath(e)) {
-				add(e.to)
+		for _, union := range o.unions {
+			chosen := slices.DeleteFunc(slices.Clone(at.around), func(s *subschema) bool { return !union.has[s] })
+			if len(chosen) == 0 {
+				chosen = union.list
+			}
+			for _, choice := range chosen {
+				add(choice)
 			}
 		}
 	}
@@ -51,14 +55,20 @@ func (at spot) with(all []*subschema, own *subschema) spot {
 	return at
 }
 
-// collect returns the subschemas that admit something, of the edges that apply.
-func (x surroundings) collect(applies func(s *subschema, e edge) bool) (found []*subschema) {
+// collect returns the subschemas that admit something, of the edges that apply. Of the properties, it looks only at
+// the candidates.
+func (x surroundings) collect(
+	candidates func(*outline) []edge, applies func(s *subschema, e edge) bool,
+) (found []*subschema) {
 	for _, s := range x.all {
-		x.meter.charge(workPerField + 4*len(s.edges))
-		for _, e := range s.edges {
-			if applies(s, e) && !e.to.isNothing() {
-				x.meter.charge(workPerField + len(found))
-				found = append(found, e.to)
+		o := x.outlines.of(s)
+		for _, edges := range [][]edge{candidates(o), o.general} {
+			x.meter.charge(workPerField + 20*len(edges))
+			for _, e := range edges {
+				if applies(s, e) && !e.to.isNothing() {
+					x.meter.charge(workPerField + len(found))
+					found = append(found, e.to)
+				}
 			}
 		}
 	}
@@ -72,10 +82,10 @@ func (x surroundings) matches(p *pattern, name string) bool {
 
 // ofField returns what declares the field, or has rules for it.
 func (x surroundings) ofField(name string) []*subschema {
-	return x.collect(func(s *subschema, e edge) bool {
+	return x.collect(func(o *outline) []edge { return o.named(name) }, func(s *subschema, e edge) bool {
 		switch e.keyword {
 		case "properties":
-			return e.name == name
+			return true
 		case "patternProperties":
 			return x.matches(e.pattern, name)
 		case "additionalProperties", "unevaluatedProperties":
@@ -87,7 +97,7 @@ func (x surroundings) ofField(name string) []*subschema {
 
 // ofFields returns what may apply to the fields that match the pattern, or to any if it is nil.
 func (x surroundings) ofFields(p *pattern) []*subschema {
-	return x.collect(func(_ *subschema, e edge) bool {
+	return x.collect(func(o *outline) []edge { return o.properties }, func(_ *subschema, e edge) bool {
 		return e.keyword == "properties" && (p == nil || x.matches(p, e.name)) ||
 			e.keyword == "patternProperties" || e.keyword == "additionalProperties" ||
 			e.keyword == "unevaluatedProperties"
@@ -96,7 +106,7 @@ func (x surroundings) ofFields(p *pattern) []*subschema {
 
 // ofItems returns what may apply to an item, beside own's items or prefixItems.
 func (x surroundings) ofItems(own *subschema) []*subschema {
-	return x.collect(func(s *subschema, e edge) bool {
+	return x.collect(func(*outline) []edge { return nil }, func(s *subschema, e edge) bool {
 		return e.keyword == "contains" ||
 			s != own && (e.keyword == "items" || e.keyword == "prefixItems" || e.keyword == "unevaluatedItems")
 	})

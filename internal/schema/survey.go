@@ -63,7 +63,7 @@ func surveyOf(doc value) (*survey, error) {
 		// For a target where it expects no schema, it copies its index of the file, and checks the target.
 		if !plainRef.MatchString(ref) || s.oldDraft && strings.Contains(ref, "/$defs/") {
 			n = int64(s.schemas + s.inData)
-			s.work += 100*n + 500*resources + s.workOfTarget(ref)
+			s.work += 100*n + 500*resources + 2*s.workOfTarget(ref) // its subschemas lengthen the lists too
 		}
 	}
 	s.work += 6*n*n + 20*n*resources // it searches lists of both
@@ -79,13 +79,13 @@ func surveyOf(doc value) (*survey, error) {
 			continue
 		}
 		maps.DeleteFunc(o, func(keyword string, _ value) bool { return !slices.Contains(describing, keyword) })
-		o["$ref"], o[repeatMark] = id, true
+		o["$ref"], o["x-repeat"] = id, repeatMark{}
 	}
 	return s, nil
 }
 
-// repeatMark is the keyword by which the builder knows a repeated type. No file has it, since it is not UTF-8.
-const repeatMark = "x-\xff"
+// repeatMark tells the builder that a subschema isRepeat. No file can have this value.
+type repeatMark struct{}
 
 // hasReferences reports whether the meaning of a subschema may depend on its $id.
 func hasReferences(v value) bool {

@@ -53,14 +53,13 @@ func (x *envelope) copyOf(s *subschema) *subschema {
 // topRules finds all that the top of a file applies to an event type.
 type topRules struct {
 	*metered
-	file *File
-	// general has the edges of each part of the top but for its properties, which are in file.types.
-	general map[*subschema][]edge
-	parts   []*subschema // those that have rules for types that they do not name
+	file     *File
+	outlines outlines
+	parts    []*subschema // those of the top that have rules for types that they do not name
 }
 
 func topRulesOf(f *File) *topRules {
-	x := &topRules{metered: newMetered(anything), file: f, general: map[*subschema][]edge{}}
+	x := &topRules{metered: newMetered(anything), file: f, outlines: outlines{}}
 	x.meter.start(nil)
 	x.visit = workToVisit
 	x.add(f.root)
@@ -68,30 +67,28 @@ func topRulesOf(f *File) *topRules {
 }
 
 func (x *topRules) add(part *subschema) {
-	if _, known := x.general[part]; known {
+	if x.outlines[part] != nil {
 		return
 	}
-	edges := slices.DeleteFunc(slices.Clone(part.edges), func(e edge) bool { return e.keyword == "properties" })
-	if x.general[part] = edges; slices.ContainsFunc(edges, func(e edge) bool { return !e.inPlace() }) {
+	o := x.outlines.of(part)
+	if o.general != nil {
 		x.parts = append(x.parts, part)
 	}
-	for _, e := range edges {
-		if e.inPlace() {
-			x.add(e.to)
-		}
+	for _, inner := range o.parts {
+		x.add(inner)
 	}
 }
 
 func (x *topRules) of(typ string) *subschema {
 	rules := slices.Clone(x.file.types[typ])
 	for _, part := range x.parts {
-		for _, e := range x.general[part] {
+		for _, e := range x.outlines[part].general {
 			x.meter.charge(workToVisit)
 			switch {
 			case e.keyword == "propertyNames" && x.copyOf(e.to).Validate(typ) != nil:
 				return nothing
 			case e.keyword == "patternProperties" && x.matcherOf(e.pattern).MatchString(typ),
-				e.keyword == "additionalProperties" && !x.covers(part, typ, "patternProperties"),
+				e.keyword == "additionalProperties" && !x.covers(part, typ),
 				e.keyword == "unevaluatedProperties" && !x.evaluates(part, typ):
 				rules = append(rules, e.to)
 			}
@@ -100,19 +97,19 @@ func (x *topRules) of(typ string) *subschema {
 	return joined("allOf", rules...)
 }
 
-// covers reports whether the part names the type, or has rules for it under one of the keywords.
-func (x *topRules) covers(part *subschema, typ string, keywords ...string) bool {
-	return part.Properties[typ] != nil || slices.ContainsFunc(x.general[part], func(e edge) bool {
+// covers reports whether the part names the type, or has a pattern that matches it.
+func (x *topRules) covers(part *subschema, typ string) bool {
+	return part.Properties[typ] != nil || slices.ContainsFunc(x.outlines[part].general, func(e edge) bool {
 		x.meter.charge(workPerField)
-		return slices.Contains(keywords, e.keyword) && (e.pattern == nil || x.matcherOf(e.pattern).MatchString(typ))
+		return e.pattern != nil && x.matcherOf(e.pattern).MatchString(typ)
 	})
 }
 
-// evaluates reports whether something takes the type away from the part's unevaluatedProperties.
+// evaluates reports whether another rule takes the type away from the part's unevaluatedProperties.
 func (x *topRules) evaluates(part *subschema, typ string) bool {
 	x.meter.charge(workToVisit)
-	return x.covers(part, typ, "patternProperties", "additionalProperties") ||
-		slices.ContainsFunc(x.general[part], func(e edge) bool {
-			return e.inPlace() && (e.to.UnevaluatedProperties != nil || x.evaluates(e.to, typ))
+	return part.AdditionalProperties != nil || x.covers(part, typ) ||
+		slices.ContainsFunc(x.outlines[part].parts, func(inner *subschema) bool {
+			return inner.UnevaluatedProperties != nil || x.evaluates(inner, typ)
 		})
 }

@@ -51,6 +51,13 @@ func spelt(name string, n int) string {
 	return strings.Join(fields, ",")
 }
 
+func tree(levels int) string {
+	if levels == 0 {
+		return "{}"
+	}
+	return fmt.Sprintf(`{"a":%s,"b":%[1]s}`, tree(levels-1))
+}
+
 type worstCase struct{ name, file, data, rule string }
 
 // worstCases are events that would take the library alone seconds or gigabytes, and large ones that must fit.
@@ -58,6 +65,7 @@ func worstCases() []worstCase {
 	const self = `{"$ref":"#/$defs/a"}`
 	many := func(schema string) string { return fileOf(`{"allOf":[` + repeated(schema, 1000) + `]}`) }
 	text, fields := `"`+strings.Repeat("a", 1_000_000)+`"`, "{"+numbered(`"%x":1`, 100_000)+"}"
+	fewerFields, objects := "{"+numbered(`"%x":1`, 70_000)+"}", "{"+numbered(`"%x":{`+numbered(`"%x":"a"`, 32)+`}`, 2000)+"}"
 	return []worstCase{
 		{"an order of 1 MB", fileOf(order), orderOf(13_500), ""},
 		{"that order beside another type", `{"properties":{"F":{"unevaluatedProperties":false},"E":` + order + `}}`,
@@ -102,9 +110,23 @@ func worstCases() []worstCase {
 		{"fields many times", many(`{"minProperties":1}`), fields, "cost"},
 		{"long names many times", many(`{"minProperties":1}`), `{` + text + `:1}`, "cost"},
 		{"fields that break several rules", fileOf(`{"additionalProperties":{"minLength":2,"maxLength":0,"pattern":"b"}}`),
-			"{" + numbered(`"%x":"a"`, 65_000) + "}", "minLength"},
+			"{" + numbered(`"%x":"a"`, 65_000) + "}", "cost"},
+		{"fewer such fields", fileOf(`{"additionalProperties":{"minLength":2,"maxLength":0,"pattern":"b"}}`),
+			"{" + numbered(`"%x":"a"`, 25_000) + "}", "minLength"},
+		{"fields of a wrong type", fileOf(`{"additionalProperties":{"type":"string"}}`), fewerFields, "type"},
+		{"unknown fields", fileOf(`{"additionalProperties":false}`), fewerFields, ruleUnknown},
+		{"fields beyond bounds", fileOf(`{"additionalProperties":{"minimum":2,"maximum":0}}`), fields, "cost"},
+		{"fields that lack fields", fileOf(`{"additionalProperties":{"required":["a"]}}`),
+			"{" + numbered(`"%x":{}`, 60_000) + "}", "required"},
+		{"fields with wrong parts", fileOf(`{"additionalProperties":{"allOf":[false,{"not":{}}]}}`), fields, "cost"},
 		{"objects of wrong fields", fileOf(`{"additionalProperties":{"additionalProperties":{"minLength":2,"maxLength":0}}}`),
-			"{" + numbered(`"%x":{`+numbered(`"%x":"a"`, 32)+`}`, 2000) + "}", "minLength"},
+			objects, "cost"},
+		{"objects of wrong parts", fileOf(`{"additionalProperties":{"additionalProperties":{"allOf":[false,{"not":{}}]}}}`),
+			objects, "cost"},
+		{"a wrong part within parts", fileOf(`{"additionalProperties":{"additionalProperties":` +
+			strings.Repeat(`{"minLength":0,"allOf":[`, 20) + "false" + strings.Repeat("]}", 20) + `}}`), objects, "cost"},
+		{"a tree of wrong leaves", withDefs(`"a":{"required":["z"],"minProperties":3,"properties":{"a":` + self + `,"b":` + self + `}}`),
+			tree(16), "cost"},
 		{"unevaluated fields", fileOf(`{"unevaluatedProperties":false,"allOf":[` + repeated(`{"type":"string"}`, 1000) + `]}`),
 			fields, "cost"},
 		{"patterns of fields", fileOf(`{"patternProperties":{` + numbered(`"^x%d":{"type":"null"}`, 500) + `}}`), fields, "cost"},
@@ -123,8 +145,7 @@ func TestWorstCases(t *testing.T) {
 		runtime.ReadMemStats(&before)
 		got, _, _ := strings.Cut(verdict(f, "E", c.data), ":")
 		runtime.ReadMemStats(&after)
-		// Much of what is allocated is garbage at once.
-		if used := (after.TotalAlloc - before.TotalAlloc) >> 20; got != c.rule || used > 100 {
+		if used := (after.TotalAlloc - before.TotalAlloc) >> 20; got != c.rule || used > 64 {
 			t.Errorf("%s: %q, want %q; it has allocated %d MiB", c.name, got, c.rule, used)
 		}
 	}
@@ -186,6 +207,13 @@ func worstFiles() map[string]func(n int) string {
 		"models": func(n int) string {
 			return `{"properties":{` + numbered(`"E%[1]d":{"$ref":"#/$defs/E%[1]d"}`, n) + `},"$defs":{` +
 				numbered(`"E%d":`+order, n) + `}}`
+		},
+		"tagged alternatives": func(n int) string {
+			return fileOf(`{"oneOf":[` + numbered(`{"type":"object","required":["k"],"additionalProperties":false,
+				"properties":{"k":{"const":%d}}}`, n) + `]}`)
+		},
+		"constants with defaults": func(n int) string {
+			return fileOf(`{"anyOf":[` + numbered(`{"const":%d,"default":0}`, n) + `]}`)
 		},
 		"ids": func(n int) string { return fileOf(`{"anyOf":[` + numbered(`{"$id":"urn:x:%d"}`, n) + `]}`) },
 		"long ids": func(n int) string {
