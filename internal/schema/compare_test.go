@@ -233,3 +233,21 @@ func TestComparingIsLinearInFields(t *testing.T) {
 		t.Errorf("300 fields need %d units of work, and 3,000 need %d", few, many)
 	}
 }
+
+func TestAPutCompilesItsFileOnce(t *testing.T) {
+	table := NewTable()
+	compiled := func(file string) *File {
+		next := table.With(api.SchemaRecord{Name: "shop", Stores: []string{"*"}, Schema: []byte(file)})
+		f, err := next.Compile(next.Named("shop"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return f
+	}
+	if judged, applied := compiled(fileOf(order)), compiled(fileOf(order)); judged != applied {
+		t.Error("the version that is applied has compiled the file again")
+	}
+	if f := compiled(`{"properties":{"F":{}}}`); !f.Names("F") {
+		t.Error("another file has got the earlier one's rules")
+	}
+}

@@ -1,6 +1,7 @@
 package schema
 
 import (
+	"bytes"
 	"maps"
 	"runtime"
 	"slices"
@@ -15,7 +16,12 @@ import (
 type Version struct {
 	api.SchemaRecord
 	violations *atomic.Uint64 // of all versions of the name
+	source     *source
+}
 
+// source is a file that is compiled once.
+type source struct {
+	raw  []byte
 	once sync.Once
 	file *File
 	err  *api.Error
@@ -29,16 +35,25 @@ type Table struct {
 	named map[string]*Version
 	exact map[string]*Version // by the names of stores
 	gate  gate
+	// newest is shared by a node's tables. A put compiles its file, which then comes again as a change of the
+	// configuration.
+	newest *atomic.Pointer[source]
 }
 
 // NewTable returns an empty table for one node.
-func NewTable() *Table { return &Table{gate: make(gate, min(runtime.GOMAXPROCS(0), 4))} }
+func NewTable() *Table {
+	return &Table{gate: make(gate, min(runtime.GOMAXPROCS(0), 4)), newest: new(atomic.Pointer[source])}
+}
 
 // With returns the table with this version in place of the earlier one of its name. A deletion removes that.
 func (t *Table) With(r api.SchemaRecord) *Table {
-	next := &Table{named: map[string]*Version{}, exact: map[string]*Version{}, gate: t.gate}
+	next := &Table{named: map[string]*Version{}, exact: map[string]*Version{}, gate: t.gate, newest: t.newest}
 	maps.Copy(next.named, t.named)
-	v := &Version{SchemaRecord: r, violations: new(atomic.Uint64)}
+	v := &Version{SchemaRecord: r, violations: new(atomic.Uint64), source: t.newest.Load()}
+	if v.source == nil || !bytes.Equal(v.source.raw, r.Schema) {
+		v.source = &source{raw: r.Schema}
+		t.newest.Store(v.source)
+	}
 	if old := t.named[r.Name]; old != nil {
 		v.violations = old.violations
 	}
@@ -79,12 +94,13 @@ func (t *Table) Of(store string) *Version {
 
 // Compile returns the compiled file of one of the table's versions, or why it cannot be used.
 func (t *Table) Compile(v *Version) (*File, *api.Error) {
-	v.once.Do(func() {
+	s := v.source
+	s.once.Do(func() {
 		t.gate <- struct{}{}
 		defer func() { <-t.gate }()
-		v.file, v.err = Compile(v.Schema)
+		s.file, s.err = Compile(s.raw)
 	})
-	return v.file, v.err
+	return s.file, s.err
 }
 
 // File is Compile for a version that is stored, and so has compiled once.
