@@ -215,7 +215,7 @@ func TestChange(t *testing.T) {
 }
 
 func TestTheLargestFilesCanBeCompared(t *testing.T) {
-	for name, n := range map[string]int{"models": 240, "fields": 3000, "tagged alternatives": 350} {
+	for name, n := range map[string]int{"models": 200, "fields": 2700, "tagged alternatives": 350} {
 		old, next := mustCompile(t, worstFiles()[name](n)), mustCompile(t, worstFiles()[name](n+1))
 		if breaks := Compare(old, next); breaks != nil {
 			t.Errorf("%s: %q", name, breaks)
@@ -229,8 +229,8 @@ func TestComparingIsLinearInFields(t *testing.T) {
 		c, _ := compareWithin(maxWork, func(c *comparison) { c.value(pair{old: f.root, next: f.root}, spot{}) })
 		return c.meter.used
 	}
-	if few, many := workFor(300), workFor(3000); many > 11*few {
-		t.Errorf("300 fields need %d units of work, and 3,000 need %d", few, many)
+	if few, many := workFor(270), workFor(2700); many > 11*few {
+		t.Errorf("270 fields need %d units of work, and 2,700 need %d", few, many)
 	}
 }
 

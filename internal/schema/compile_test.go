@@ -258,7 +258,7 @@ func TestFromText(t *testing.T) {
 }
 
 func TestLargeFilesAreSearchedWhole(t *testing.T) {
-	if got := mustCompile(t, worstFiles()["models"](240)).Warnings; got != nil {
+	if got := mustCompile(t, worstFiles()["models"](200)).Warnings; got != nil {
 		t.Error(got)
 	}
 }

@@ -3,7 +3,7 @@ package schema
 // Work is counted in units of about a nanosecond of processor time, or a third of a byte that stays in memory,
 // whichever is more. BenchmarkWorstCases compares the units with the clock.
 const (
-	maxWork   = 120_000_000 // for one event
+	maxWork   = 100_000_000 // for one event
 	smallWork = 1_000_000   // a check that needs more waits for a place in the gate
 
 	// A request may use maxWork, and this much for each byte of its events. Ordinary events need less than half of it.

@@ -15,7 +15,7 @@ const (
 	maxFileDepth = 64
 	// maxCompileWork bounds what the library does with a file, in the units of meter.go. It cannot be interrupted, so
 	// survey estimates that beforehand.
-	maxCompileWork = 130_000_000
+	maxCompileWork = 100_000_000
 )
 
 // survey walks a decoded file without knowing which objects are schemas. It finds what the library would take too long

@@ -65,7 +65,7 @@ func worstCases() []worstCase {
 	const self = `{"$ref":"#/$defs/a"}`
 	many := func(schema string) string { return fileOf(`{"allOf":[` + repeated(schema, 1000) + `]}`) }
 	text, fields := `"`+strings.Repeat("a", 1_000_000)+`"`, "{"+numbered(`"%x":1`, 100_000)+"}"
-	fewerFields, objects := "{"+numbered(`"%x":1`, 70_000)+"}", "{"+numbered(`"%x":{`+numbered(`"%x":"a"`, 32)+`}`, 2000)+"}"
+	fewerFields, objects := "{"+numbered(`"%x":1`, 60_000)+"}", "{"+numbered(`"%x":{`+numbered(`"%x":"a"`, 32)+`}`, 2000)+"}"
 	return []worstCase{
 		{"an order of 1 MB", fileOf(order), orderOf(13_500), ""},
 		{"that order beside another type", `{"properties":{"F":{"unevaluatedProperties":false},"E":` + order + `}}`,
@@ -77,7 +77,7 @@ func worstCases() []worstCase {
 			strings.Repeat(`{"k":0,"c":`, 40) + "1" + strings.Repeat("}", 40), ""},
 		{"base64 of 1 MB", fileOf(`{"pattern":"^$|^(?:[0-9a-zA-Z+/]{4})*(?:[0-9a-zA-Z+/]{2}==|[0-9a-zA-Z+/]{3}=)?$"}`), text, ""},
 		{"a lookbehind", fileOf(`{"pattern":"^[a-z ]+(?<!\\s)$"}`), text[:400_000] + `"`, ""},
-		{"a large tag", withDefs(`"a":{"oneOf":[` + repeated(`{"properties":{"k":{"$ref":"#/$defs/b"}}}`, 1400) +
+		{"a large tag", withDefs(`"a":{"oneOf":[` + repeated(`{"properties":{"k":{"$ref":"#/$defs/b"}}}`, 1100) +
 			`]},"b":{"const":"` + strings.Repeat("x", 380_000) + `"}`), `{"k":"a"}`, "enum"},
 		{"50,000 numbers", fileOf(`{"items":{"type":"number","minimum":0}}`), "[" + numbered("%d.25", 50_000) + "]", ""},
 		{"colliding items", fileOf(`{"uniqueItems":true}`), "[" + collisions(15_000) + "]", ""},
@@ -117,7 +117,7 @@ func worstCases() []worstCase {
 		{"unknown fields", fileOf(`{"additionalProperties":false}`), fewerFields, ruleUnknown},
 		{"fields beyond bounds", fileOf(`{"additionalProperties":{"minimum":2,"maximum":0}}`), fields, "cost"},
 		{"fields that lack fields", fileOf(`{"additionalProperties":{"required":["a"]}}`),
-			"{" + numbered(`"%x":{}`, 60_000) + "}", "required"},
+			"{" + numbered(`"%x":{}`, 48_000) + "}", "required"},
 		{"fields with wrong parts", fileOf(`{"additionalProperties":{"allOf":[false,{"not":{}}]}}`), fields, "cost"},
 		{"objects of wrong fields", fileOf(`{"additionalProperties":{"additionalProperties":{"minLength":2,"maxLength":0}}}`),
 			objects, "cost"},
@@ -162,10 +162,10 @@ func TestWorstDescriptions(t *testing.T) {
 		"values":   union(`{"enum":[`+numbered(`%d`, 10_000)+`]}`, 100),
 		"maps": withDefs(`"a":{"anyOf":[{"required":[` + numbered(`"%d"`, 10) + `],"properties":{` +
 			numbered(`"%d":{}`, 900) + `}},` + repeated(`{"additionalProperties":{"type":"string"}}`, 900) + `]}`),
-		"patterns": `{"properties":{` + numbered(`"E%d":{}`, 1400) + `},"patternProperties":{` +
-			numbered(`"^E|%d":{}`, 1400) + `}}`,
-		"shared parts": `{"properties":{` + numbered(`"E%d":{}`, 1400) + `},"patternProperties":{"^E":{"anyOf":[
-			{"type":"string","allOf":[` + repeated(`{"minLength":1}`, 1300) + `]},{"type":"null"}]}}}`,
+		"patterns": `{"properties":{` + numbered(`"E%d":{}`, 1100) + `},"patternProperties":{` +
+			numbered(`"^E|%d":{}`, 1100) + `}}`,
+		"shared parts": `{"properties":{` + numbered(`"E%d":{}`, 1100) + `},"patternProperties":{"^E":{"anyOf":[
+			{"type":"string","allOf":[` + repeated(`{"minLength":1}`, 1100) + `]},{"type":"null"}]}}}`,
 		"a long name": withDefs(`"a":{"properties":{` + numbered(`"%d":{"$ref":"#/$defs/b"}`, 1000) +
 			`}},"b":{"required":["` + strings.Repeat("k", 400_000) + `"]}`),
 	} {
@@ -268,7 +268,7 @@ func largest(t testing.TB, file func(int) string) int {
 
 func TestFilesHaveLimits(t *testing.T) {
 	files := worstFiles()
-	mustCompile(t, files["models"](240))
+	mustCompile(t, files["models"](200))
 	for name, n := range map[string]int{
 		"fields": 8000, "models": 600, "ids": 3000, "long ids": 500, "hidden definitions": 1500, "deep": 5000,
 		"spellings of an index": 30, "hidden in resources": 70,
