@@ -104,10 +104,15 @@ func commandOf(ctx *kong.Context) string {
 
 // printOrigins prints the flags of a client command that were set by a variable or the file. Otherwise a
 // variable left over in a shell could silently change what is written or read. The connection flags are
-// exempt, since variables are meant for them. It also warns if a path keeps the meaning that ~ had in earlier
-// versions.
+// exempt, since variables are meant for them. It also notes a list that is empty, and warns if a path keeps the
+// meaning that ~ had in earlier versions.
 func printOrigins(w io.Writer, ctx *kong.Context) {
 	asks := slices.ContainsFunc(ctx.Flags(), isCommon)
+	for _, p := range ctx.Path {
+		if f := p.Flag; asks && f != nil && !p.Resolved && f.IsSlice() && f.Target.Len() == 0 {
+			fmt.Fprintf(w, "quorate: --%s is empty, and counts as left out\n", f.Name)
+		}
+	}
 	for _, flag := range ctx.Flags() {
 		if from := origin(ctx, flag); asks && from != "" && !isCommon(flag) && flag.Name != "config" {
 			fmt.Fprintf(w, "quorate: --%s %v applies; it comes from %s\n", flag.Name, shownValue(flag), from)

@@ -93,6 +93,7 @@ func TestEmptyArguments(t *testing.T) {
 		{[]string{"append", "orders", "s", ""}, "TYPE is empty"},
 		{[]string{"append", "orders", "s", "T", "1", "--id", "", "--tag", "", "--metadata="}, ""},
 		{[]string{"append", "orders", "s", "T", "1", "--expected-version", ""}, "expected-version"},
+		{[]string{"schema", "put", "shop", "-", "--store", ""}, "--store is empty"},
 		{[]string{"import", "orders", ""}, "FILE is empty"},
 		{[]string{"export", "orders", ""}, "FILE is empty"},
 		{[]string{"cluster", "transfer", "orders", "--to", ""}, "--to is empty"},

@@ -34,10 +34,10 @@ type schemaPutCmd struct {
 	clientFlags
 	Name            string   `arg:"" help:"The schema's name."`
 	File            string   `arg:"" help:"A JSON Schema whose properties are the event types, as JSON or YAML; - for standard input."`
-	Store           []string `help:"A store, or a pattern such as 'tenant-*'; repeat for more. Default: the schema's present stores." type:"name" placeholder:"STORE" env:"-"`
+	Store           []string `help:"A store, or a pattern such as 'tenant-*'; repeat for more. Default: the schema's present stores." type:"name" placeholder:"STORE" nonempty:"" env:"-"`
 	Warn            bool     `help:"Only count the appends that do not fit, and write them." env:"-"`
 	Force           bool     `help:"Allow a change that can break writers or readers." env:"-"`
-	Plan            bool     `help:"Print what would happen, and change nothing." env:"-"`
+	Plan            bool     `help:"Print what would happen, and change nothing."`
 	ExpectedVersion *int64   `help:"Replace only this version of the schema; none: only create it."`
 }
 

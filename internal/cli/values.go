@@ -313,7 +313,9 @@ func refuseEmpty(ctx *kong.Context) error {
 		default:
 			continue
 		}
-		if value.Tag.Has("emptyisvalue") || value.Name == "description" || !hasEmpty(value.Target) {
+		// Released lists with separators may be empty; printOrigins notes that.
+		isEmpty := hasEmpty(value.Target) || value.Tag.Has("nonempty") && value.Target.Len() == 0
+		if value.Tag.Has("emptyisvalue") || value.Name == "description" || !isEmpty {
 			continue
 		}
 		if value.Required {
