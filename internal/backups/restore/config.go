@@ -257,6 +257,9 @@ func (c *Cluster) restoreSchemas(ctx context.Context) error {
 	for _, name := range differing(c.target.schemas, c.Source.Config.Schemas) {
 		if _, known := c.target.schemas[name]; known && !c.Source.Config.Time.IsZero() {
 			c.Warn("schema %s stays as this cluster has it, which differs from the backup", name)
+			if c.Source.Config.Schemas[name] != nil {
+				c.result.Schemas--
+			}
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(c.Source.Config.Schemas)) {
