@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"regexp"
 	"slices"
 	"text/tabwriter"
 
@@ -54,8 +53,6 @@ type finding struct {
 	Position uint64 `json:"first_position"`
 }
 
-var indexInPath = regexp.MustCompile(`/\d+\b`)
-
 func (r *schemaReport) add(store string, e *api.Event) {
 	r.Events++
 	v := new(schema.Checker).CheckEvent(r.file, &api.NewEvent{Type: e.Type, Data: e.Data, DataBase64: e.DataBase64})
@@ -66,7 +63,7 @@ func (r *schemaReport) add(store string, e *api.Event) {
 		return
 	}
 	r.Misfits++
-	key := [3]string{e.Type, indexInPath.ReplaceAllString(v.Path, "/*"), v.Rule}
+	key := [3]string{e.Type, v.Place, v.Rule}
 	f := r.found[key]
 	if f == nil && len(r.found) == maxFindings {
 		return

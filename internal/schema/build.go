@@ -53,7 +53,7 @@ func (b *builder) file(compiled *jsonschema.Schema) (*File, error) {
 	if b.err != nil {
 		return nil, b.err
 	}
-	hasPatterns := map[*subschema]bool{}
+	hasKeys := map[*subschema]bool{}
 	f := &File{types: map[string][]*subschema{}, fields: map[string]bool{}}
 	for _, s := range b.all {
 		not := s.child("not")
@@ -67,7 +67,7 @@ func (b *builder) file(compiled *jsonschema.Schema) (*File, error) {
 			if e.keyword == "properties" {
 				f.fields[e.name] = true
 			} else if (e.keyword == "additionalProperties" || e.keyword == "unevaluatedProperties") &&
-				e.to.Bool != nil && !*e.to.Bool && !s.hasPatterns(hasPatterns) {
+				e.to.Bool != nil && !*e.to.Bool && !s.hasKeys(hasKeys) {
 				s.edges[i].to = noOtherField
 			} else if e.keyword == "anyOf" || e.keyword == "oneOf" || e.keyword == "if" || e.keyword == "not" {
 				e.to.resolved().isChoice = e.to.resolved().Bool == nil
@@ -119,7 +119,7 @@ func (b *builder) fill(s *subschema) {
 		b.lint.shadowed(s, ref, b.doc)
 	}
 	s.Description, _ = raw["description"].(string)
-	_, s.isRepeat = raw["x-repeat"].(repeatMark)
+	_, s.isFirstUse = raw["x-first-use"].(firstUse)
 	if v, has := raw["default"]; has {
 		s.assumed = new(memberOf(v))
 	}
@@ -134,14 +134,14 @@ func (b *builder) fill(s *subschema) {
 	b.fillText(s, raw)
 	b.fillEdges(s)
 	// Pydantic cannot read a value without its discriminator, although it writes one with a default as optional.
-	discriminator, _ := raw["discriminator"].(object)
-	if tag, is := discriminator["propertyName"].(string); is && len(s.OneOf)+len(s.AnyOf) > 0 &&
-		!slices.Contains(s.Required, tag) {
-		s.Required = append(s.Required, tag)
+	tag, is := raw["discriminator"].(string) // AsyncAPI has only the name
+	if discriminator, isObject := raw["discriminator"].(object); isObject {
+		tag, is = discriminator["propertyName"].(string)
 	}
-	for _, tag := range []value{discriminator["propertyName"], raw["discriminator"]} { // AsyncAPI has only the name
-		if name, is := tag.(string); is {
-			b.unions = append(b.unions, union{s, name})
+	if is {
+		b.unions = append(b.unions, union{s, tag})
+		if len(s.OneOf)+len(s.AnyOf) > 0 && !slices.Contains(s.Required, tag) {
+			s.Required = append(s.Required, tag)
 		}
 	}
 	for keyword, v := range raw {

@@ -1,6 +1,7 @@
 package schema
 
 import (
+	"bytes"
 	"fmt"
 	"slices"
 	"strings"
@@ -17,21 +18,29 @@ func (t *Table) Change(next *Table, name string, force bool) (breaks []string, _
 	}
 	type succession struct{ from, to *Version }
 	var compared []succession
+	left := int64(maxCompareWork) // no further comparison begins once this is used up
 	compare := func(from, to *Version, prefix string) {
 		// One that only warns counts too. Otherwise a detour through such versions would allow anything.
-		if from == nil || to == nil || from == to || slices.Contains(compared, succession{from, to}) {
+		if from == nil || to == nil || slices.Contains(compared, succession{from, to}) ||
+			bytes.Equal(from.Schema, to.Schema) {
 			return
 		}
-		compared = append(compared, succession{from, to})
+		if compared = append(compared, succession{from, to}); left < 0 {
+			breaks = append(breaks, prefix+"the files are not compared, since too many stores move at once")
+			return
+		}
 		was, err := t.File(from)
 		is, failed := next.File(to)
 		if err != nil || failed != nil {
 			breaks = append(breaks, prefix+"the two versions cannot be compared")
 			return
 		}
-		for _, b := range Compare(was, is) {
+		found, work := compareFiles(was, is)
+		for _, b := range found {
 			breaks = append(breaks, prefix+b)
 		}
+		// Another schema's file may have been compiled just for this.
+		left -= work + was.work*int64(oneIf(from != old)) + is.work*int64(oneIf(to != now))
 	}
 	compare(old, now, "")
 	for _, store := range slices.Concat(old.stores(), now.stores()) {

@@ -11,6 +11,7 @@ import (
 // Violation says why an event does not fit, without any of its values.
 type Violation struct {
 	Path    string // see api.SchemaViolation
+	Place   string // Path with * for each index
 	Rule    string // see api.SchemaViolation
 	Message string // a sentence that begins with the path
 }

@@ -170,10 +170,24 @@ func TestTheErrorIsTheCause(t *testing.T) {
 		{`{"type":"object","not":{}}`, `{}`, "not: the schema does not allow this event type"},
 		{`{"unevaluatedProperties":false,"allOf":[{"properties":{"a":{},"b":{"items":{"type":"null"}}}}]}`,
 			`{"a":1,"b":[1]}`, "type: /b/0 must be null"},
+		{`{"properties":{"old":{"type":"string","not":{}}}}`, `{"old":"x"}`, "not: /old is not allowed"},
+		{`{"anyOf":[{"const":"auto"},{"type":"integer"}]}`, `1.5`,
+			"anyOf: the data must fit one of the alternatives in #/properties/E"},
+		{`{"anyOf":[{"const":"auto"},{"type":"null"}]}`, `1.5`, `const: the data must be "auto"`},
+		{`{"unevaluatedProperties":false,"anyOf":[{"additionalProperties":{"type":"integer"}},{}]}`, `{"ann":"3"}`,
+			"additionalProperties: /* is not allowed"},
+		{`{"discriminator":"k","oneOf":[{"properties":{"k":{"const":1}}}]}`, `{}`, "required: /k is required"},
 	} {
 		if got := verdict(mustCompile(t, fileOf(c[0])), "E", c[1]); got != c[2] {
 			t.Errorf("%s: %q, want %q", c[1], got, c[2])
 		}
+	}
+}
+
+func TestAPlaceHidesOnlyIndexes(t *testing.T) {
+	f := mustCompile(t, fileOf(`{"properties":{"404":{"items":{"required":["3-d"]}}}}`))
+	if v := new(Checker).Check(f, "E", []byte(`{"404":[{}]}`), false); v.Path != "/404/0/3-d" || v.Place != "/404/*/3-d" {
+		t.Errorf("%+v", v)
 	}
 }
 
@@ -293,7 +307,15 @@ func TestAnInheritedTagRulesAnAlternativeOut(t *testing.T) {
 
 func TestWhatToolsAndDraftsDifferIn(t *testing.T) {
 	const contains = `{"contains":{"type":"string"},"unevaluatedItems":{"type":"integer"}}`
+	const pair = `{"$id":"Pair","$schema":"http://json-schema.org/draft-07/schema#","items":[{},{"type":"string"}]}`
+	bundle := func(name, typ string) string {
+		return `{"$id":"` + name + `/e","$defs":{"v":{"$id":"v","type":"` + typ + `"}},"items":{"$id":"p","$ref":"v"}}`
+	}
 	for _, c := range [][3]string{
+		{`{"$schema":"https://json-schema.org/draft/2020-12/schema","properties":{"A":` + pair + `,"E":` + pair + `}}`,
+			`[1,2]`, "type: /1 must be a string"},
+		{`{"properties":{"A":` + bundle("a", "string") + `,"E":` + bundle("b", "integer") + `}}`, `["a"]`,
+			"type: /0 must be an integer"},
 		{`{"$schema":"https://json-schema.org/draft/2019-09/schema",` + fileOf(contains)[1:], `["a",1]`,
 			"type: /0 must be an integer"},
 		{fileOf(contains), `["a",1]`, ""},

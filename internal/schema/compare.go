@@ -18,12 +18,17 @@ const (
 // Compare returns the changes from one file to the next that can break writers or readers. It allows only what it
 // understands: new types, new optional fields, more values and wider bounds.
 func Compare(old, next *File) (breaks []string) {
+	breaks, _ = compareFiles(old, next)
+	return breaks
+}
+
+func compareFiles(old, next *File) (breaks []string, work int64) {
 	c, finished := compareWithin(maxCompareWork,
 		func(c *comparison) { c.value(pair{old: old.root, next: next.root}, spot{}) })
 	if breaks = append(breaks, c.breaks...); !finished {
 		breaks = append(breaks, "the two versions are too complex to compare")
 	}
-	return breaks
+	return breaks, c.meter.used - (maxWork - maxCompareWork)
 }
 
 // compareWithin runs a comparison until it has done so much work.
@@ -145,7 +150,7 @@ func (c *comparison) assumptions(p pair, at spot) {
 func (c *comparison) defaultsOf(s *subschema) *valueSet {
 	if c.defaults[s] == nil {
 		set := new(valueSet)
-		if c.defaults[s] = set; s.assumed != nil || s.isRepeat {
+		if c.defaults[s] = set; s.assumed != nil || s.isRepeat() {
 			if s.assumed != nil && s.assumed.kind != kindNull { // readers treat a missing field like null anyway
 				set.add(*s.assumed)
 			}
@@ -186,6 +191,10 @@ func (c *comparison) part(p pair, at spot) {
 		} else {
 			p.next = c.withPartsOf(p.next, p.old)
 		}
+	} else if !p.exact && p.old.parts() == nil && p.next.parts() != nil && p.next.Properties == nil {
+		part := p.old // the top is split into parts
+		p.old = only(anyKind)
+		p.old.edges = []edge{{keyword: "allOf", to: part}}
 	}
 	p.old, p.next = c.asAlternative(p.old, p.next), c.asAlternative(p.next, p.old)
 	old, next := p.old, p.next
@@ -344,12 +353,23 @@ func (c *comparison) lists(p pair, at spot, exact bool, keywords ...string) {
 		return
 	}
 	for i := range was {
-		next, apart := pair{was[i].to, is[i].to, exact}, spot{typ: at.typ, path: at.path, depth: at.depth + 2}
+		apart := spot{typ: at.typ, path: at.path, depth: at.depth + 2}
 		if !exact && was[i].inPlace() {
-			c.part(next, at)
-		} else if !c.try(c.value, next, apart) {
+			c.partAmong(was[i].to, is[i:], at)
+		} else if !c.try(c.value, pair{was[i].to, is[i].to, exact}, apart) {
 			c.add(at, "has a change under %s", keywords[0])
 			return
 		}
 	}
+}
+
+// partAmong finds the successor of a part, and moves it to the front. If there is none, the first gives the reasons.
+func (c *comparison) partAmong(old *subschema, next []edge, at spot) {
+	for j := 0; j < len(next) && len(next) > 1; j++ {
+		if c.try(c.part, pair{old: old, next: next[j].to}, at) {
+			next[0], next[j] = next[j], next[0]
+			return
+		}
+	}
+	c.part(pair{old: old, next: next[0].to}, at)
 }

@@ -1,6 +1,7 @@
 package schema
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -18,6 +19,10 @@ func TestCompare(t *testing.T) {
 		byKind     = `{"discriminator":{"propertyName":"kind"},"oneOf":[`
 	)
 	untold := func(tag string) string { return `{"type":"object","properties":{"kind":{"const":"` + tag + `"}}}` }
+	paid := func(kind int, currency string) string {
+		return fmt.Sprintf(`{"type":"object","required":["kind","in"],"properties":{"kind":{"const":%d},"in":{"const":%q}}}`,
+			kind, currency)
+	}
 	retired := func(s string) string { return `{"not":{},` + s[1:] }
 	beside := func(s string) string { return `{"allOf":[{"type":"string","default":"a"}],` + s + `}` }
 	withBase := func(base string) string {
@@ -27,6 +32,14 @@ func TestCompare(t *testing.T) {
 	for _, c := range [][3]string{
 		{a, ab, ""},
 		{ab, a, "E: /b is removed"},
+		{`{"allOf":[` + a + `,` + circle + `]}`, `{"allOf":[` + circle + `,` + a + `]}`, ""},
+		{`{"additionalProperties":{"maxLength":9},` + a[1:], a, "E: the data changes additionalProperties"},
+		{`{"oneOf":[` + paid(1, "EUR") + `,` + circle + `]}`,
+			`{"oneOf":[` + paid(1, "EUR") + `,` + circle + `,` + paid(1, "BTC") + `]}`,
+			"E: the data gets an alternative of oneOf that readers cannot tell from an earlier one"},
+		{`{"oneOf":[` + paid(1, "EUR") + `,` + paid(1, "USD") + `,` + circle + `]}`,
+			`{"oneOf":[` + paid(1, "EUR") + `,` + paid(1, "USD") + `,` + circle + `,` + paid(1, "BTC") + `]}`, ""},
+		{paid(1, "EUR"), `{"oneOf":[` + paid(1, "EUR") + `,` + paid(2, "EUR") + `]}`, ""},
 		{`{"additionalProperties":false,"allOf":[{"additionalProperties":{"minLength":1}}],` + a[1:],
 			`{"additionalProperties":false,"allOf":[{"additionalProperties":{"minLength":1}}],` + ab[1:], ""},
 		{`{"required":["n"]}`, `{"required":["n"],"properties":{"n":{"description":"A name."}}}`, ""},
@@ -161,6 +174,9 @@ func TestCompare(t *testing.T) {
 		{`{"type":"object","allOf":[` + a + `]}`, `{"type":"object","allOf":[` + a + `,` + fileOf(circle) + `]}`, ""},
 		{`{"type":"object","allOf":[` + a + `]}`, `{"type":"object","allOf":[` + a + `,` + ab + `]}`,
 			"a: the data gets further rules"},
+		{`{"allOf":[` + a + `]}`, `{"allOf":[` + a + `,` + fileOf(circle) + `]}`, ""},
+		{a, `{"allOf":[` + fileOf(circle) + `,` + a + `]}`, ""},
+		{ab, `{"allOf":[` + a + `,` + fileOf(circle) + `]}`, "the type b is removed"},
 		{withBase(a), withBase(ab), "B: /b gets further rules"},
 		{a, `{"properties":{"a":{"$ref":"#/$defs/n"}},"required":["a"],"type":"object","$defs":{"n":{"type":"integer"}}}`, ""},
 		{a, `{"properties":{"a":{"type":"integer"}},"additionalProperties":false}`,
@@ -249,5 +265,30 @@ func TestAPutCompilesItsFileOnce(t *testing.T) {
 	}
 	if f := compiled(`{"properties":{"F":{}}}`); !f.Names("F") {
 		t.Error("another file has got the earlier one's rules")
+	}
+}
+
+func TestTheComparisonsOfAChangeShareABudget(t *testing.T) {
+	record := func(name, file string, stores ...string) api.SchemaRecord {
+		return api.SchemaRecord{Name: name, Schema: []byte(file), Stores: stores}
+	}
+	const notCompared = "in c-1, which moves from schema c to trial, the files are not compared"
+	for n, want := range map[int]string{2: "", 150: notCompared} {
+		table, file := NewTable(), worstFiles()["models"]
+		for _, name := range []string{"a", "b", "c"} {
+			table = table.With(record(name, file(n/2), name+"-*"))
+		}
+		breaks, _ := table.Change(table.With(record("trial", file(n), "a-1", "b-1", "c-1")), "trial", true)
+		if got := strings.Join(breaks, "; "); (got == "") != (want == "") || !strings.HasPrefix(got, want) {
+			t.Errorf("with %d types: %q, want %q", n, got, want)
+		}
+	}
+}
+
+func TestTheSameFileIsNoChange(t *testing.T) {
+	r := api.SchemaRecord{Name: "a", Stores: []string{"*"}, Schema: []byte(worstFiles()["tagged alternatives"](600))}
+	table := NewTable().With(r)
+	if _, err := table.Change(table.With(r), "a", false); err != nil {
+		t.Error(err)
 	}
 }

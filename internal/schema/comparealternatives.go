@@ -1,7 +1,9 @@
 package schema
 
 import (
+	"cmp"
 	"maps"
+	"math"
 	"slices"
 
 	"github.com/santhosh-tekuri/jsonschema/v6"
@@ -55,12 +57,12 @@ func (c *comparison) alternatives(p pair, at spot, keyword string) {
 	was, is := p.old.under(keyword), p.next.under(keyword)
 	required, kinds := setOf(p.next.Required), p.old.kinds|p.next.kinds
 	// isTold reports whether every value of b has something that tells it from a.
-	isTold := func(a, b edge) bool {
+	isToldBy := func(a, b edge, counts func(tag string) bool) bool {
 		return c.differ(a.to, b.to, kinds, func(tag string) bool {
-			return required[tag] ||
-				c.tags.of(b.to.resolved()).required[tag]
+			return counts(tag) && (required[tag] || c.tags.of(b.to.resolved()).required[tag])
 		})
 	}
+	isTold := func(a, b edge) bool { return isToldBy(a, b, everyTag) }
 	distinct := true
 	for i := 0; keyword == "oneOf" && i < len(is); i++ {
 		distinct = distinct && !slices.ContainsFunc(is[:i], func(other edge) bool {
@@ -107,13 +109,29 @@ func (c *comparison) alternatives(p pair, at spot, keyword string) {
 			return
 		}
 	}
+	isRead := c.readTags(was)
 	for j, next := range is {
 		if !taken[j] && slices.ContainsFunc(was, func(old edge) bool {
-			return !(isEnum(old) && isEnum(next)) && !isTold(old, next)
+			return !(isEnum(old) && isEnum(next)) && !isToldBy(old, next, isRead)
 		}) {
 			c.add(at, "gets an alternative of %s that readers cannot tell from an earlier one", keyword)
 		}
 	}
+}
+
+// readTags returns whether readers look at a tag, since it tells some of the alternatives apart. If none does, the
+// tags with the fewest values count.
+func (c *comparison) readTags(all []edge) func(tag string) bool {
+	first, telling, fewest := map[string]*valueSet{}, map[string]bool{}, math.MaxInt
+	for _, e := range all {
+		for name, values := range c.tags.of(e.to.resolved()).values {
+			first[name], fewest = cmp.Or(first[name], values), min(fewest, len(values.list))
+			if !c.overlap(values, first[name]) {
+				telling[name] = true
+			}
+		}
+	}
+	return func(tag string) bool { return telling[tag] || len(telling) == 0 && len(first[tag].list) == fewest }
 }
 
 func everyTag(string) bool { return true }

@@ -26,6 +26,7 @@ type File struct {
 	types           map[string][]*subschema // what the file says of each event type that it names
 	fields          map[string]bool         // the names of all properties; any other name in an event may be data
 	describesOthers bool                    // it has a schema for types that it does not name
+	work            int64                   // of compiling it; see survey
 	copies          sync.Pool               // of *metered
 }
 
@@ -54,7 +55,7 @@ func compile(text string) (*File, error) {
 	d := decoder{text: text, meter: unmetered(), limit: maxFileDepth}
 	doc, flaw := d.value(0)
 	if flaw != nil {
-		return nil, fmt.Errorf("%s %s", pointerTo(flaw.steps(), func(string) bool { return true }), flaw.message)
+		return nil, fmt.Errorf("%s %s", pointerTo(flaw.steps(), func(step) bool { return true }), flaw.message)
 	}
 	if _, is := doc.(object); !is {
 		return nil, fmt.Errorf("it is %s, and must be a JSON object", kindOf(doc))
@@ -77,7 +78,11 @@ func compile(text string) (*File, error) {
 	if err != nil {
 		return nil, explainCompile(err, doc)
 	}
-	return b.file(root)
+	f, err := b.file(root)
+	if err == nil {
+		f.work = found.work
+	}
+	return f, err
 }
 
 func errOutside(to string) error {

@@ -339,6 +339,14 @@ func TestADescriptionHoldsForAllAlternatives(t *testing.T) {
 			"*: integer false"},
 		{`{"properties":{"*":{"type":"string"}},"additionalProperties":{"type":"integer"}}`,
 			`"*": string false; *: integer false`},
+		{`{"required":["net"],"additionalProperties":{"type":"integer"}}`, "*: integer false; net: integer true"},
+		{`{"patternProperties":{"^x":{"type":"string"}},"additionalProperties":true}`, "*: string, in some cases false"},
+		{`{"required":["net"]}`, "net: anything true"},
+		{`{"properties":{"n":{},"x":{}},"patternProperties":{"n":{"type":"integer"}}}`,
+			"*: integer, in some cases false; n: integer false; x: anything false"},
+		{`{"allOf":[{"properties":{"a":{}}},{"additionalProperties":false}]}`, "a: nothing false"},
+		{`{"anyOf":[{"required":["a"],"additionalProperties":{"type":"null"}},` + `{"properties":{"a":{"type":"string"}}}]}`,
+			"*: null, in some cases false; a: string or null false"},
 		{`{"items":` + derived("a") + `}`, `[]: object false; [].k: string ("a") true`},
 		{`{"oneOf":[` + derived("a") + `,` + derived("b") + `,{"type":"null"}]}`, `k: string ("a", "b") true`},
 	} {
@@ -403,11 +411,29 @@ func TestARepeatedTypeHasOnlyItsOwnAnnotations(t *testing.T) {
 			`,"B":{`+second+node+`}}`)
 	}
 	plain := file("")
-	if got := plain.Describe(); got[0].Description != "Deprecated. The first." || got[1].Description != "" {
+	if got := plain.Describe(); got[0].Description != "Deprecated. The first." || got[1].Description != "" ||
+		got[1].Fields[0].Description != "" {
 		t.Errorf("%+v", got)
 	}
 	if got := Compare(plain, file(`"default":{},`)); len(got) != 1 || !strings.Contains(got[0], "B: the data changes its default") {
 		t.Errorf("%q", got)
+	}
+}
+
+func TestTheMostSpecificPartDescribes(t *testing.T) {
+	part := func(text string) string {
+		return fmt.Sprintf(`{"description":%q,"properties":{"id":{"description":%[1]q}}}`, text)
+	}
+	const base, own = `{"$ref":"#/$defs/base"}`, `{"$ref":"#/$defs/own"}`
+	for _, a := range []string{
+		`{"allOf":[` + base + `,` + part("Own.") + `]}`, `{"allOf":[` + part("Own.") + `,` + base + `]}`,
+		`{"allOf":[` + part("Base.") + `,` + part("Own.") + `]}`, `{"allOf":[` + base + `,` + own + `]}`,
+		`{"$ref":"#/$defs/base",` + part("Own.")[1:],
+	} {
+		e := mustCompile(t, withDefs(`"a":`+a+`,"base":`+part("Base.")+`,"own":`+part("Own."))).Describe()[0]
+		if e.Description != "Own." || e.Fields[0].Description != "Own." {
+			t.Errorf("%s: %+v", a, e)
+		}
 	}
 }
 

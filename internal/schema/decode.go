@@ -41,7 +41,8 @@ type flaw struct {
 // step is the name of a field, or the index of an item.
 type step struct {
 	token    string
-	isPublic bool // it cannot be personal data, and an error may show it
+	isIndex  bool
+	isPublic bool // the name cannot be personal data, and an error may show it
 }
 
 func (f *flaw) within(s step) *flaw {
@@ -117,7 +118,7 @@ func (d *decoder) array(depth int) (value, *flaw) {
 	for d.peek() != ']' {
 		v, f := d.value(depth)
 		if f != nil {
-			return nil, f.within(step{strconv.Itoa(len(items)), true})
+			return nil, f.within(step{token: strconv.Itoa(len(items)), isIndex: true})
 		}
 		items = append(items, v)
 	}

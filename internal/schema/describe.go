@@ -19,20 +19,22 @@ const (
 func (f *File) Describe() []api.EventSchema {
 	types := make([]api.EventSchema, 0, len(f.types))
 	left, admitted := maxDescribedBytes, admittedKinds()
-	remarks, top := remarksOf(admitted), topRulesOf(f)
+	remarks, general := remarksOf(admitted), newGeneralRules()
+	top := general.partsOf(f.root)
 	for _, name := range sortedKeys(f.types) {
 		left -= 100 + len(name)
 	}
 	for i, name := range sortedKeys(f.types) {
 		room := max(left, 0) / min(len(f.types)-i, 8) // so that one large type leaves some for the others
-		d := &describer{kinds: admitted, remarks: remarks, left: room, event: api.EventSchema{Name: name}}
+		d := &describer{kinds: admitted, remarks: remarks, general: general, left: room}
+		d.event.Name = name
 		d.domains = summary[domain]{own: d.ownDomain, both: d.both, either: d.either}
-		var s *subschema
-		if room > 2*maxDescription && withinWork(func() { s = top.of(name) }) {
+		if room <= 2*maxDescription || !withinWork(func() {
+			s := joined("allOf", slices.Concat(f.types[name], general.of(top, name))...)
 			d.event.Kind, d.event.Description = d.kindOf(s), d.descriptionOf(s)
 			d.left -= len(d.event.Kind) + len(d.event.Description)
 			d.fields("", s, nil, false)
-		} else {
+		}) {
 			d.event.Cut = true
 		}
 		types, left = append(types, d.event), left-(room-d.left)
@@ -46,6 +48,7 @@ type describer struct {
 	kinds   *summary[kinds]
 	remarks *summary[remark]
 	domains summary[domain]
+	general *generalRules
 	left    int // bytes; each subschema that it looks at counts too
 }
 
@@ -56,11 +59,11 @@ type remark struct {
 	isWhole    bool // its parts add nothing; see subschema.isRepeat
 }
 
-// remarksOf summarizes the first description among the parts. That of an alternative counts if all have the same.
+// remarksOf summarizes the description of the most specific part. That of an alternative counts if all have the same.
 func remarksOf(admitted *summary[kinds]) *summary[remark] {
 	x := &summary[remark]{
 		own: func(s *subschema) remark {
-			return remark{shorten(s.Description, maxDescription), s.Deprecated, s.isRepeat}
+			return remark{shorten(s.Description, maxDescription), s.Deprecated, s.isRepeat()}
 		},
 		both: func(a, b remark) remark {
 			if a.isWhole {
@@ -181,15 +184,16 @@ const inSomeCases = ", in some cases"
 // through which it was reached.
 func (d *describer) fields(path string, s *subschema, above []*subschema, isPartial bool) {
 	f := family{describer: d, above: above, known: map[*subschema]children{}}
-	all := f.of(s)
+	all := f.ofWhole(s)
 	if d.event.Cut = d.event.Cut || d.left < 0 || f.isRecursive && len(all) > 0; f.isRecursive {
 		return
 	}
 	for _, name := range sortedKeys(all) {
 		c := all[name]
-		if c.schema == nil {
+		if c.schema == nil && !c.required {
 			continue
 		}
+		c.schema = cmp.Or(c.schema, anything)
 		field := api.FieldSchema{
 			Path: strings.TrimPrefix(path+shorten(name, 80), "."), Kind: d.kindOf(c.schema),
 			Required: c.required, Description: d.descriptionOf(c.schema),

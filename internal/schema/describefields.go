@@ -1,7 +1,9 @@
 package schema
 
 import (
+	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -12,6 +14,7 @@ import (
 
 // child is a field or an item, named as in a path: .total, .*, [0] or [].
 type child struct {
+	field    *string      // its name, if it has one
 	schema   *subschema   // nil if it is only required
 	owners   []*subschema // those that have it
 	required bool
@@ -39,7 +42,7 @@ type family struct {
 
 var noKeywords = new(jsonschema.Schema)
 
-// joined returns a subschema that has the others under allOf or anyOf.
+// joined returns a subschema that has the others under allOf, the most specific first, or under anyOf.
 func joined(keyword string, all ...*subschema) *subschema {
 	if len(all) == 1 {
 		return all[0]
@@ -49,6 +52,25 @@ func joined(keyword string, all ...*subschema) *subschema {
 		s.edges = append(s.edges, edge{keyword: keyword, to: to})
 	}
 	return s
+}
+
+// ofWhole returns the children of a value or an alternative, with the rules that apply to them without naming them.
+func (f *family) ofWhole(s *subschema) children {
+	all, parts := f.of(s), f.general.partsOf(s)
+	if parts == nil {
+		return all
+	}
+	all = maps.Clone(all)
+	for step, c := range all {
+		if f.charge(step, c); c.field == nil {
+			continue
+		}
+		if rules := f.general.of(parts, *c.field); rules != nil {
+			f.left -= len(rules)
+			all[step] = withAll([]child{c, {schema: joined("allOf", rules...)}})
+		}
+	}
+	return all
 }
 
 func (f *family) of(s *subschema) children {
@@ -61,7 +83,7 @@ func (f *family) of(s *subschema) children {
 		return found
 	}
 	parts := []children{f.own(s)}
-	for _, e := range s.under("$ref", "allOf") {
+	for _, e := range s.parts() {
 		parts = append(parts, f.of(e.to))
 	}
 	parts = append(parts, f.ofAlternatives(s.under("anyOf")), f.ofAlternatives(s.under("oneOf")))
@@ -83,20 +105,21 @@ func (f *family) own(s *subschema) children {
 	f.left -= 4 + len(s.edges)
 	own, index := children{}, 0
 	var others []*subschema
+	hasRest := hasRules(s.child("additionalProperties"))
 	add := func(name string, to *subschema) {
-		own[name] = child{schema: to, owners: []*subschema{s}, partial: name == ".*" && s.AdditionalProperties == nil}
+		own[name] = child{schema: to, owners: []*subschema{s}, partial: name == ".*" && !hasRest}
 	}
 	for _, e := range s.edges {
 		switch {
 		case e.keyword == "properties":
-			add(fieldStep(e.name), e.to)
+			own[fieldStep(e.name)] = child{field: new(e.name), schema: e.to, owners: []*subschema{s}}
 		case e.keyword == "prefixItems":
 			add(fmt.Sprintf("[%d]", index), e.to)
 			index++
 		case e.to.isNothing():
 		case e.keyword == "items" && !e.to.isAnything():
 			add("[]", e.to)
-		case e.keyword == "additionalProperties" || e.keyword == "patternProperties":
+		case e.keyword == "additionalProperties" && hasRest || e.keyword == "patternProperties":
 			others = append(others, e.to)
 		}
 	}
@@ -105,7 +128,7 @@ func (f *family) own(s *subschema) children {
 	}
 	for _, name := range s.Required {
 		c := own[fieldStep(name)]
-		c.required = true
+		c.field, c.required = new(name), true
 		own[fieldStep(name)] = c
 	}
 	for name, c := range own {
@@ -135,6 +158,7 @@ func (f *family) merge(all []children, join func(name string, same []child) chil
 func withAll(same []child) (c child) {
 	var sure, partial []*subschema
 	for _, own := range same {
+		c.field = cmp.Or(c.field, own.field)
 		c.required, c.owners = c.required || own.required, append(c.owners, own.owners...)
 		if own.schema != nil && own.partial {
 			partial = append(partial, own.schema)
@@ -165,7 +189,7 @@ func (f *family) ofAlternatives(choices []edge) children {
 			arrays++
 		}
 		if k&(kindObject|kindArray) != 0 {
-			all = append(all, f.of(e.to))
+			all = append(all, f.ofWhole(e.to))
 		}
 	}
 	return f.merge(all, func(name string, same []child) (c child) {
@@ -183,6 +207,7 @@ func (f *family) ofAlternatives(choices []edge) children {
 				schemas = append(schemas, own.schema)
 			}
 		}
+		c.field = same[0].field
 		if c.required = required > 0 && required >= could; schemas != nil {
 			c.schema, c.partial = joined("anyOf", schemas...), c.partial || len(schemas) < could
 		}

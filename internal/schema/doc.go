@@ -6,7 +6,7 @@
 //
 //	Compile ──► File ──► Checker.Check   one event; decode.go, metered.go, pattern.go, violation.go
 //	              ├────► Compare         what a change would break
-//	              └────► File.Describe   types and fields, for people
+//	              └────► File.Describe   types and fields, for people; describe.go, describefields.go, general.go
 //
 // A [Table] knows which schema applies to which store.
 package schema

@@ -58,7 +58,7 @@ func (x *matcher) withoutExponent(s string) string {
 	if len(s) > 130 || !strings.ContainsAny(s, "eE") {
 		return s
 	}
-	if x.meter.charge(40 * workPerNumber); !scientific.MatchString(s) {
+	if x.meter.charge(12 * workPerNumber); !scientific.MatchString(s) {
 		return s
 	}
 	n, _ := new(big.Rat).SetString(s)

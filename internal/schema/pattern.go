@@ -206,25 +206,43 @@ func (t *translator) class(out *strings.Builder) error {
 		return nil
 	}
 	out.WriteString(t.take(1))
-	for afterSet := false; t.rest != "" && t.rest[0] != ']'; {
-		isSet := len(t.rest) > 1 && t.rest[0] == '\\' && strings.Contains("dDsSwWpP", t.rest[1:2])
-		switch c := t.rest[0]; {
-		case c == '\\':
-			out.WriteString(t.escape(true))
-		case setOperator.MatchString(t.rest):
-			return errors.New("an intersection or difference of classes is not supported; use a lookahead")
-		case c == '[' && posixClass.MatchString(t.rest):
-			out.WriteString(t.take(len(posixClass.FindString(t.rest))))
-		case c == '[', c == '-' && (afterSet || len(t.rest) > 2 && t.rest[1] == '\\' &&
-			strings.Contains("dDsSwW", t.rest[2:3])): // [\w-.] and [+-\d] have no range
-			out.WriteString(`\` + t.take(1))
-		default:
-			out.WriteString(t.take(1))
+	if t.skip("^") {
+		out.WriteString("^")
+	}
+	for t.rest != "" && t.rest[0] != ']' {
+		from, isSet, err := t.classAtom()
+		if err == nil && len(t.rest) > 1 && t.rest[0] == '-' && t.rest[1] != ']' && !setOperator.MatchString(t.rest) {
+			t.take(1)
+			to, endsInSet, failed := t.classAtom()
+			if err = failed; isSet || endsInSet { // [\w-.] and [+-\d] have no range
+				from += `\`
+			}
+			from += "-" + to
 		}
-		afterSet = isSet
+		if err != nil {
+			return err
+		}
+		out.WriteString(from)
 	}
 	out.WriteString(t.take(min(1, len(t.rest))))
 	return nil
+}
+
+// classAtom translates a character of a class, or a set of them.
+func (t *translator) classAtom() (atom string, isSet bool, _ error) {
+	switch c, size := utf8.DecodeRuneInString(t.rest); {
+	case c == '\\':
+		isSet = len(t.rest) > 1 && strings.Contains("dDsSwWpP", t.rest[1:2])
+		return t.escape(true), isSet, nil
+	case setOperator.MatchString(t.rest):
+		return "", false, errors.New("an intersection or difference of classes is not supported; use a lookahead")
+	case c == '[' && posixClass.MatchString(t.rest):
+		return t.take(len(posixClass.FindString(t.rest))), true, nil
+	case c == '[' || c == '-':
+		return `\` + t.take(1), false, nil
+	default:
+		return t.take(size), false, nil
+	}
 }
 
 func (t *translator) escape(inClass bool) string {
@@ -259,6 +277,8 @@ func (t *translator) escape(inClass bool) string {
 		return `\z`
 	case e == `\c` && t.rest != "":
 		return fmt.Sprintf(`\x%02x`, t.take(1)[0]%32)
+	case e == `\x` && len(t.rest) > 1 && strings.Trim(t.rest[:2], "0123456789abcdefABCDEF") == "":
+		return e + t.take(2)
 	case e == `\Q`: // Go would quote what this translator has added
 		return `\k`
 	default:

@@ -145,14 +145,14 @@ func (m *metered) firstMisspelling(v value) *flaw {
 	case []value:
 		for i, item := range v {
 			if f := m.firstMisspelling(item); f != nil {
-				return f.within(step{strconv.Itoa(i), true})
+				return f.within(step{token: strconv.Itoa(i), isIndex: true})
 			}
 		}
 	case object:
 		m.meter.charge(5 * workPerField * len(v))
 		for _, name := range sortedKeys(v) {
 			if meant, is := m.misspelt.meant[identity(v)][name]; is {
-				return &flaw{[]step{{name, true}},
+				return &flaw{[]step{{token: name, isPublic: true}},
 					"differs only in case from " + shorten(meant, 80) + ", and some readers take it for that field"}
 			}
 			if f := m.firstMisspelling(v[name]); f != nil {

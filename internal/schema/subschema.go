@@ -24,10 +24,10 @@ type subschema struct {
 	pattern  *pattern
 	height   int // of the subschemas that apply to the same value; negative while they are walked
 	// The library copies a value's names for it, since it or a subschema around it asks which are unevaluated.
-	isTracked bool
-	isTop     bool // its properties are event types
-	isRepeat  bool // it repeats a type with its $id, and refers to the first copy, whose annotations are not its own
-	isChoice  bool // it is under anyOf, oneOf, if or not, so its tags are checked first
+	isTracked  bool
+	isTop      bool // its properties are event types
+	isFirstUse bool // the file repeats it with its $id and other annotations
+	isChoice   bool // it is under anyOf, oneOf, if or not, so its tags are checked first
 }
 
 // edge leads to a subschema.
@@ -62,6 +62,18 @@ func (s *subschema) under(keywords ...string) (edges []edge) {
 	return edges
 }
 
+// parts returns the edges of $ref and allOf, the most specific first. A base is referred to, or comes before what
+// extends it.
+func (s *subschema) parts() []edge {
+	parts := s.under("$ref", "allOf")
+	if s.Schema != noKeywords {
+		isBase := func(e edge) int { return oneIf(e.keyword == "$ref" || e.to.Ref != nil && len(e.to.edges) == 1) }
+		slices.Reverse(parts)
+		slices.SortStableFunc(parts, func(a, b edge) int { return isBase(a) - isBase(b) })
+	}
+	return parts
+}
+
 // child returns the subschema of a keyword that has one, or nil.
 func (s *subschema) child(keyword string) *subschema {
 	if edges := s.under(keyword); len(edges) > 0 {
@@ -80,6 +92,9 @@ func (s *subschema) resolved() *subschema {
 	return s
 }
 
+// isRepeat reports whether s refers to a type whose annotations belong to another use of it.
+func (s *subschema) isRepeat() bool { return s.Ref != nil && s.child("$ref").isFirstUse }
+
 func (s *subschema) isAnything() bool { return len(s.resolved().asserts) == 0 }
 
 func (s *subschema) isNothing() bool { return s.resolved().kinds == 0 }
@@ -89,12 +104,15 @@ func (s *subschema) isClosed() bool {
 	return s.AdditionalProperties == false && s.PatternProperties == nil
 }
 
-// hasPatterns reports whether s or one of its parts has patternProperties. known remembers the answers.
-func (s *subschema) hasPatterns(known map[*subschema]bool) bool {
+// hasKeys reports whether s or one of its parts has rules for fields whatever their names, as for the keys of a map.
+// known remembers the answers.
+func (s *subschema) hasKeys(known map[*subschema]bool) bool {
 	has, is := known[s]
 	if !is {
-		has = s.PatternProperties != nil ||
-			slices.ContainsFunc(s.edges, func(e edge) bool { return e.inPlace() && e.to.hasPatterns(known) })
+		has = slices.ContainsFunc(s.edges, func(e edge) bool {
+			isRest := e.keyword == "additionalProperties" || e.keyword == "unevaluatedProperties"
+			return e.pattern != nil || isRest && e.to.Bool == nil || e.inPlace() && e.to.hasKeys(known)
+		})
 		known[s] = has
 	}
 	return has

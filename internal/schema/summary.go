@@ -15,7 +15,7 @@ func (x *summary[T]) of(s *subschema) T {
 		return fact
 	}
 	fact = x.own(s)
-	for _, e := range s.under("$ref", "allOf") {
+	for _, e := range s.parts() {
 		fact = x.both(fact, x.of(e.to))
 	}
 	for _, keyword := range []string{"anyOf", "oneOf"} {

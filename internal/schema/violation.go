@@ -81,6 +81,12 @@ func (m *metered) chooseAlternative(own fault) fault {
 			meant = append(meant, f)
 		}
 	}
+	// The values of one alternative are not all that fits, if another one has other JSON types than null.
+	if len(meant) == 1 && meant[0].guards() == broken("enum") &&
+		len(meant[0].InstanceLocation) == len(own.InstanceLocation) &&
+		slices.ContainsFunc(mistyped, func(f fault) bool { return f.source.kinds&^kindNull != 0 }) {
+		return own
+	}
 	if untagged != nil { // an alternative that has the right tag may still have another enum that is wrong
 		right := func(f fault) int { return f.guards().(wrongTag).right }
 		most := right(slices.MaxFunc(untagged, func(a, b fault) int { return right(a) - right(b) }))
@@ -116,24 +122,26 @@ func (f fault) violation(file *File, data value) *Violation {
 	var path []step
 	for _, token := range f.InstanceLocation[1:] {
 		_, isIndex := data.([]value)
-		path, data = append(path, step{token, isIndex}), lookUp(data, []string{token})
+		path, data = append(path, step{token: token, isIndex: isIndex}), lookUp(data, []string{token})
 	}
 	switch k := f.ErrorKind.(type) {
 	case *kind.FalseSchema:
 		last := &path[len(path)-1]
-		if last.isPublic {
+		if f.source != nil && f.source.child("not") != nil { // it is retired
+			return file.violation(path, "not", "is not allowed")
+		} else if last.isIndex {
 			return file.violation(path, "items", "is not allowed")
 		}
 		last.isPublic = f.source == noOtherField && len(last.token) <= 40 && looksLikeAName.MatchString(last.token)
 		return file.violation(path, ruleUnknown, "is not allowed")
 	case *kind.Required:
-		return file.violation(append(path, step{k.Missing[0], true}), "required", "is required")
+		return file.violation(append(path, step{token: k.Missing[0], isPublic: true}), "required", "is required")
 	case *kind.DependentRequired:
 		fields, _ := data.(object)
 		for _, name := range sortedKeys(f.source.DependentRequired) { // the library has them in any order
 			for _, needed := range f.source.DependentRequired[name] {
 				if hasField(fields, name) && !hasField(fields, needed) {
-					return file.violation(append(path, step{needed, true}), "dependentRequired",
+					return file.violation(append(path, step{token: needed, isPublic: true}), "dependentRequired",
 						fmt.Sprintf("is required together with %.40q", name))
 				}
 			}
@@ -242,15 +250,17 @@ func digitsOf(n *big.Rat) string {
 var looksLikeAName = regexp.MustCompile(`^[\pL_$@][\pL_$-]*\d{0,2}$`)
 
 func (f *File) violation(path []step, rule, message string) *Violation {
-	pointer := pointerTo(path, func(name string) bool { return f.fields[name] })
-	return &Violation{Path: pointer, Rule: rule, Message: cmp.Or(pointer, "the data") + " " + message}
+	isNamed := func(s step) bool { return !s.isIndex && (s.isPublic || f.fields[s.token]) }
+	pointer := pointerTo(path, func(s step) bool { return s.isIndex || isNamed(s) })
+	message = cmp.Or(pointer, "the data") + " " + message
+	return &Violation{Path: pointer, Place: pointerTo(path, isNamed), Rule: rule, Message: message}
 }
 
-// pointerTo returns a JSON Pointer of a bounded length, with * for the names that are not to be shown.
-func pointerTo(path []step, shows func(name string) bool) string {
+// pointerTo returns a JSON Pointer of a bounded length, with * for the steps that are not to be shown.
+func pointerTo(path []step, shows func(step) bool) string {
 	var b strings.Builder
 	for _, s := range path {
-		if !s.isPublic && !shows(s.token) {
+		if !shows(s) {
 			s.token = "*"
 		}
 		b.WriteString("/" + escapeToken.Replace(shorten(s.token, 80)))
