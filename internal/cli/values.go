@@ -283,9 +283,13 @@ func origin(ctx *kong.Context, flag *kong.Flag) string {
 
 // refuseUnprotected rejects an empty value, from any source, for a flag tagged protects. "$(cat admin.pub)"
 // is empty if the file is missing, as is an unset variable, and without the flag the node would be
-// unprotected. The same applies to --config, since its file may set such flags.
+// unprotected. The same applies to --config, since its file may set such flags, and to a list
+// tagged nonempty, whose separators would hide an empty item.
 func refuseUnprotected(v *kong.Value, texts []string) error {
 	isEmpty := func(text string) bool { return strings.TrimFunc(shell.Unquoted(text), separates) == "" }
+	if v.Tag.Has("nonempty") && slices.ContainsFunc(texts, isEmpty) {
+		return errors.New("is empty; is a variable of the shell not set?")
+	}
 	if !v.Tag.Has("protects") && v.Name != "config" || len(texts) > 0 && !slices.ContainsFunc(texts, isEmpty) {
 		return nil
 	}
@@ -313,9 +317,7 @@ func refuseEmpty(ctx *kong.Context) error {
 		default:
 			continue
 		}
-		// Released lists with separators may be empty; printOrigins notes that.
-		isEmpty := hasEmpty(value.Target) || value.Tag.Has("nonempty") && value.Target.Len() == 0
-		if value.Tag.Has("emptyisvalue") || value.Name == "description" || !isEmpty {
+		if value.Tag.Has("emptyisvalue") || value.Name == "description" || !hasEmpty(value.Target) {
 			continue
 		}
 		if value.Required {

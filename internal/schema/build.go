@@ -119,7 +119,6 @@ func (b *builder) fill(s *subschema) {
 		b.lint.shadowed(s, ref, b.doc)
 	}
 	s.Description, _ = raw["description"].(string)
-	_, s.isFirstUse = raw["x-first-use"].(firstUse)
 	if v, has := raw["default"]; has {
 		s.assumed = new(memberOf(v))
 	}

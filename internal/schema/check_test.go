@@ -173,6 +173,8 @@ func TestTheErrorIsTheCause(t *testing.T) {
 		{`{"properties":{"old":{"type":"string","not":{}}}}`, `{"old":"x"}`, "not: /old is not allowed"},
 		{`{"anyOf":[{"const":"auto"},{"type":"integer"}]}`, `1.5`,
 			"anyOf: the data must fit one of the alternatives in #/properties/E"},
+		{`{"anyOf":[{"anyOf":[{"type":"null"},{"type":"object"}]},{"const":"auto"}]}`, `1.5`,
+			"anyOf: the data must fit one of the alternatives in #/properties/E"},
 		{`{"anyOf":[{"const":"auto"},{"type":"null"}]}`, `1.5`, `const: the data must be "auto"`},
 		{`{"unevaluatedProperties":false,"anyOf":[{"additionalProperties":{"type":"integer"}},{}]}`, `{"ann":"3"}`,
 			"additionalProperties: /* is not allowed"},
@@ -308,12 +310,16 @@ func TestAnInheritedTagRulesAnAlternativeOut(t *testing.T) {
 func TestWhatToolsAndDraftsDifferIn(t *testing.T) {
 	const contains = `{"contains":{"type":"string"},"unevaluatedItems":{"type":"integer"}}`
 	const pair = `{"$id":"Pair","$schema":"http://json-schema.org/draft-07/schema#","items":[{},{"type":"string"}]}`
+	const nested = `{"$id":"a/list","items":` + pair + `}`
 	bundle := func(name, typ string) string {
 		return `{"$id":"` + name + `/e","$defs":{"v":{"$id":"v","type":"` + typ + `"}},"items":{"$id":"p","$ref":"v"}}`
 	}
 	for _, c := range [][3]string{
 		{`{"$schema":"https://json-schema.org/draft/2020-12/schema","properties":{"A":` + pair + `,"E":` + pair + `}}`,
 			`[1,2]`, "type: /1 must be a string"},
+		{`{"components":{"pair":` + pair + `},"properties":{"E":` + pair + `}}`, `[1,2]`, "type: /1 must be a string"},
+		{`{"properties":{"A":` + nested + `,"B":{"$id":"Pair"},"E":` + nested + `}}`, `[[1,2]]`,
+			"type: /0/1 must be a string"},
 		{`{"properties":{"A":` + bundle("a", "string") + `,"E":` + bundle("b", "integer") + `}}`, `["a"]`,
 			"type: /0 must be an integer"},
 		{`{"$schema":"https://json-schema.org/draft/2019-09/schema",` + fileOf(contains)[1:], `["a",1]`,

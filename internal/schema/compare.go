@@ -15,13 +15,8 @@ const (
 	workPerPair    = 3000 // of subschemas, apart from their edges
 )
 
-// Compare returns the changes from one file to the next that can break writers or readers. It allows only what it
+// compareFiles returns the changes from one file to the next that can break writers or readers. It allows only what it
 // understands: new types, new optional fields, more values and wider bounds.
-func Compare(old, next *File) (breaks []string) {
-	breaks, _ = compareFiles(old, next)
-	return breaks
-}
-
 func compareFiles(old, next *File) (breaks []string, work int64) {
 	c, finished := compareWithin(maxCompareWork,
 		func(c *comparison) { c.value(pair{old: old.root, next: next.root}, spot{}) })
@@ -100,13 +95,14 @@ func (c *comparison) add(at spot, format string, args ...any) {
 // try reports whether the pair is compatible, and leaves no trace if it is not.
 func (c *comparison) try(compare func(pair, spot), p pair, at spot) bool {
 	breaks, done := len(c.breaks), len(c.order)
+	defer func() { c.breaks = c.breaks[:breaks] }() // also if the work runs out
 	if compare(p, at); len(c.breaks) == breaks {
 		return true
 	}
 	for _, key := range c.order[done:] {
 		delete(c.done, key)
 	}
-	c.breaks, c.order = c.breaks[:breaks], c.order[:done]
+	c.order = c.order[:done]
 	return false
 }
 
@@ -150,8 +146,8 @@ func (c *comparison) assumptions(p pair, at spot) {
 func (c *comparison) defaultsOf(s *subschema) *valueSet {
 	if c.defaults[s] == nil {
 		set := new(valueSet)
-		if c.defaults[s] = set; s.assumed != nil || s.isRepeat() {
-			if s.assumed != nil && s.assumed.kind != kindNull { // readers treat a missing field like null anyway
+		if c.defaults[s] = set; s.assumed != nil {
+			if s.assumed.kind != kindNull { // readers treat a missing field like null anyway
 				set.add(*s.assumed)
 			}
 			return set
@@ -184,6 +180,9 @@ func widen(k kinds) kinds {
 // part compares two subschemas. Its result depends on what applies around them.
 func (c *comparison) part(p pair, at spot) {
 	p.old, p.next = p.old.resolved(), p.next.resolved()
+	if at.depth > 0 && p.old.Properties != nil && p.next.Properties != nil && p.old.isMap() && !p.next.isMap() {
+		c.add(at, "is no longer a map, which may have a field's name in another case")
+	}
 	if !p.exact && at.depth > 0 {
 		// Only one side gets parts. If each became a part of itself, the same pair would come again.
 		if whole := c.withPartsOf(withNullApart(p.old, p.next), p.next); whole != p.old {

@@ -8,6 +8,11 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
+func breaksOf(old, next *File) []string {
+	breaks, _ := compareFiles(old, next)
+	return breaks
+}
+
 func TestCompare(t *testing.T) {
 	const (
 		a, ab      = `{"properties":{"a":{"type":"integer"}}}`, `{"properties":{"a":{"type":"integer"},"b":{"type":"string"}}}`
@@ -16,6 +21,7 @@ func TestCompare(t *testing.T) {
 		squareR    = `{"type":"object","required":["kind"],"properties":{"kind":{"const":"square"},"r":{"type":"string"}}}`
 		newDefault = "E: the data changes its default, which readers assume for stored events, from "
 		blurred    = "E: the data has alternatives of anyOf that readers cannot tell apart, and one of them changes"
+		untellable = "E: the data gets an alternative of anyOf that readers cannot tell from an earlier one"
 		byKind     = `{"discriminator":{"propertyName":"kind"},"oneOf":[`
 	)
 	untold := func(tag string) string { return `{"type":"object","properties":{"kind":{"const":"` + tag + `"}}}` }
@@ -33,7 +39,16 @@ func TestCompare(t *testing.T) {
 		{a, ab, ""},
 		{ab, a, "E: /b is removed"},
 		{`{"allOf":[` + a + `,` + circle + `]}`, `{"allOf":[` + circle + `,` + a + `]}`, ""},
-		{`{"additionalProperties":{"maxLength":9},` + a[1:], a, "E: the data changes additionalProperties"},
+		{`{"additionalProperties":{"maxLength":9},` + a[1:], a,
+			"E: the data is no longer a map, which may have a field's name in another case"},
+		{`{"anyOf":[` + paid(1, "EUR") + `,` + paid(2, "USD") + `]}`,
+			`{"anyOf":[` + paid(1, "EUR") + `,` + paid(2, "USD") + `,` + paid(1, "BTC") + `]}`, untellable},
+		{`{"anyOf":[` + paid(1, "EUR") + `,` + paid(2, "EUR") + `,` + paid(3, "USD") + `]}`,
+			`{"anyOf":[` + paid(1, "EUR") + `,` + paid(2, "EUR") + `,` + paid(3, "USD") + `,` + paid(1, "BTC") + `]}`,
+			untellable},
+		{`{"type":"object","unevaluatedProperties":{"type":"null"},` + a[1:],
+			`{"type":"object","unevaluatedProperties":{"type":"null"},"allOf":[{"type":"object"}],` + a[1:],
+			"E: the data is no longer a map, which may have a field's name in another case"},
 		{`{"oneOf":[` + paid(1, "EUR") + `,` + circle + `]}`,
 			`{"oneOf":[` + paid(1, "EUR") + `,` + circle + `,` + paid(1, "BTC") + `]}`,
 			"E: the data gets an alternative of oneOf that readers cannot tell from an earlier one"},
@@ -157,7 +172,8 @@ func TestCompare(t *testing.T) {
 		{`{"properties":{"next":{"$ref":"#/properties/E"}}}`,
 			`{"properties":{"next":{"$ref":"#/properties/E"},"b":{"type":"null"}}}`, ""},
 	} {
-		if got := strings.Join(Compare(mustCompile(t, fileOf(c[0])), mustCompile(t, fileOf(c[1]))), "; "); got != c[2] {
+		got := strings.Join(breaksOf(mustCompile(t, fileOf(c[0])), mustCompile(t, fileOf(c[1]))), "; ")
+		if got != c[2] {
 			t.Errorf("%s to %s: %q, want %q", c[0], c[1], got, c[2])
 		}
 	}
@@ -182,7 +198,7 @@ func TestCompare(t *testing.T) {
 		{a, `{"properties":{"a":{"type":"integer"}},"additionalProperties":false}`,
 			"the top of the file refuses unknown event types"},
 	} {
-		if got := strings.Join(Compare(mustCompile(t, c[0]), mustCompile(t, c[1])), "; "); got != c[2] {
+		if got := strings.Join(breaksOf(mustCompile(t, c[0]), mustCompile(t, c[1])), "; "); got != c[2] {
 			t.Errorf("%s to %s: %q, want %q", c[0], c[1], got, c[2])
 		}
 	}
@@ -233,7 +249,7 @@ func TestChange(t *testing.T) {
 func TestTheLargestFilesCanBeCompared(t *testing.T) {
 	for name, n := range map[string]int{"models": 200, "fields": 2700, "tagged alternatives": 350} {
 		old, next := mustCompile(t, worstFiles()[name](n)), mustCompile(t, worstFiles()[name](n+1))
-		if breaks := Compare(old, next); breaks != nil {
+		if breaks := breaksOf(old, next); breaks != nil {
 			t.Errorf("%s: %q", name, breaks)
 		}
 	}

@@ -3,7 +3,6 @@ package schema
 import (
 	"cmp"
 	"maps"
-	"math"
 	"slices"
 
 	"github.com/santhosh-tekuri/jsonschema/v6"
@@ -56,8 +55,8 @@ func only(k kinds) *subschema {
 func (c *comparison) alternatives(p pair, at spot, keyword string) {
 	was, is := p.old.under(keyword), p.next.under(keyword)
 	required, kinds := setOf(p.next.Required), p.old.kinds|p.next.kinds
-	// isTold reports whether every value of b has something that tells it from a.
-	isToldBy := func(a, b edge, counts func(tag string) bool) bool {
+	// isToldBy reports whether every value of b has something that tells it from a.
+	isToldBy := func(a, b edge, counts tagFilter) bool {
 		return c.differ(a.to, b.to, kinds, func(tag string) bool {
 			return counts(tag) && (required[tag] || c.tags.of(b.to.resolved()).required[tag])
 		})
@@ -109,36 +108,56 @@ func (c *comparison) alternatives(p pair, at spot, keyword string) {
 			return
 		}
 	}
-	isRead := c.readTags(was)
+	switches := c.switchesOf(was, setOf(p.old.Required), kinds)
 	for j, next := range is {
 		if !taken[j] && slices.ContainsFunc(was, func(old edge) bool {
-			return !(isEnum(old) && isEnum(next)) && !isToldBy(old, next, isRead)
+			return !(isEnum(old) && isEnum(next)) &&
+				slices.ContainsFunc(switches, func(tags tagFilter) bool { return !isToldBy(old, next, tags) })
 		}) {
 			c.add(at, "gets an alternative of %s that readers cannot tell from an earlier one", keyword)
 		}
 	}
 }
 
-// readTags returns whether readers look at a tag, since it tells some of the alternatives apart. If none does, the
-// tags with the fewest values count.
-func (c *comparison) readTags(all []edge) func(tag string) bool {
-	first, telling, fewest := map[string]*valueSet{}, map[string]bool{}, math.MaxInt
+// tagFilter reports whether a tag counts.
+type tagFilter func(tag string) bool
+
+// switchesOf returns the ways in which readers may tell the alternatives apart: each required tag that does it alone,
+// or else all that help. With one object among them, readers have no way yet.
+func (c *comparison) switchesOf(all []edge, required map[string]bool, among kinds) (switches []tagFilter) {
+	objects, seen, distinct := 0, map[string]*valueSet{}, map[string]int{}
 	for _, e := range all {
-		for name, values := range c.tags.of(e.to.resolved()).values {
-			first[name], fewest = cmp.Or(first[name], values), min(fewest, len(values.list))
-			if !c.overlap(values, first[name]) {
-				telling[name] = true
+		if c.kinds.of(e.to)&among&kindObject == 0 {
+			continue
+		}
+		objects++
+		tags := c.tags.of(e.to.resolved())
+		for name, values := range tags.values {
+			if !required[name] && !tags.required[name] {
+				continue
 			}
+			seen[name] = cmp.Or(seen[name], new(valueSet))
+			distinct[name] += oneIf(!c.overlap(values, seen[name]))
+			c.meter.charge(workPerValue * len(values.list))
+			seen[name].add(values.list...)
 		}
 	}
-	return func(tag string) bool { return telling[tag] || len(telling) == 0 && len(first[tag].list) == fewest }
+	for _, name := range sortedKeys(distinct) {
+		if distinct[name] == objects && objects > 1 {
+			switches = append(switches, func(tag string) bool { return tag == name })
+		}
+	}
+	if switches == nil {
+		return []tagFilter{func(tag string) bool { return objects < 2 || distinct[tag] > 1 }}
+	}
+	return switches
 }
 
 func everyTag(string) bool { return true }
 
 // differ reports whether no value of these kinds fits both, as their JSON types, their values or a tag that counts
 // show.
-func (c *comparison) differ(a, b *subschema, among kinds, counts func(tag string) bool) bool {
+func (c *comparison) differ(a, b *subschema, among kinds, counts tagFilter) bool {
 	a, b = a.resolved(), b.resolved()
 	c.meter.charge(workPerValue)
 	common := among & c.kinds.of(a) & c.kinds.of(b)

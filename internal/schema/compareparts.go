@@ -102,9 +102,7 @@ func (c *comparison) others(p pair, at spot, around surroundings) {
 		c.add(at, "refuses unknown event types")
 	case is != nil && is.isNothing() && (was == nil || !was.isNothing()):
 		c.add(at, "refuses unknown fields")
-	case (was == nil) != (is == nil) && slices.ContainsFunc(at.around, tracksEvaluated),
-		// Only a map excuses a field in another case. One of fewer JSON types is reported below.
-		at.depth > 0 && hasRules(was) && !hasRules(is) && c.kinds.of(was) == anyKind:
+	case (was == nil) != (is == nil) && slices.ContainsFunc(at.around, tracksEvaluated):
 		c.add(at, "changes additionalProperties")
 	case was != nil || is != nil:
 		c.value(pair{cmp.Or(was, anything), cmp.Or(is, anything), p.exact},

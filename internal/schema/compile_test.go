@@ -178,8 +178,8 @@ func TestFilesOfTools(t *testing.T) {
 			t.Fatal(path, err)
 		}
 		f := mustCompile(t, string(text))
-		if got := verdict(f, "OrderPlaced", placed); got != "" || len(f.Warnings) > 0 || Compare(f, f) != nil {
-			t.Errorf("%s: %s; %q; %q", path, got, f.Warnings, Compare(f, f))
+		if got := verdict(f, "OrderPlaced", placed); got != "" || len(f.Warnings) > 0 || breaksOf(f, f) != nil {
+			t.Errorf("%s: %s; %q; %q", path, got, f.Warnings, breaksOf(f, f))
 		}
 		for _, c := range [][3]string{
 			{`"open"`, `"lost"`, `enum: /state must be one of "open", "paid"`},
@@ -341,6 +341,7 @@ func TestADescriptionHoldsForAllAlternatives(t *testing.T) {
 			`"*": string false; *: integer false`},
 		{`{"required":["net"],"additionalProperties":{"type":"integer"}}`, "*: integer false; net: integer true"},
 		{`{"patternProperties":{"^x":{"type":"string"}},"additionalProperties":true}`, "*: string, in some cases false"},
+		{`{"type":"array","required":["net"]}`, ""},
 		{`{"required":["net"]}`, "net: anything true"},
 		{`{"properties":{"n":{},"x":{}},"patternProperties":{"n":{"type":"integer"}}}`,
 			"*: integer, in some cases false; n: integer false; x: anything false"},
@@ -415,7 +416,8 @@ func TestARepeatedTypeHasOnlyItsOwnAnnotations(t *testing.T) {
 		got[1].Fields[0].Description != "" {
 		t.Errorf("%+v", got)
 	}
-	if got := Compare(plain, file(`"default":{},`)); len(got) != 1 || !strings.Contains(got[0], "B: the data changes its default") {
+	if got := breaksOf(plain, file(`"default":{},`)); got == nil ||
+		slices.ContainsFunc(got, func(s string) bool { return !strings.HasPrefix(s, "B: ") }) {
 		t.Errorf("%q", got)
 	}
 }

@@ -56,21 +56,13 @@ type describer struct {
 type remark struct {
 	text       string
 	deprecated bool
-	isWhole    bool // its parts add nothing; see subschema.isRepeat
 }
 
 // remarksOf summarizes the description of the most specific part. That of an alternative counts if all have the same.
 func remarksOf(admitted *summary[kinds]) *summary[remark] {
 	x := &summary[remark]{
-		own: func(s *subschema) remark {
-			return remark{shorten(s.Description, maxDescription), s.Deprecated, s.isRepeat()}
-		},
-		both: func(a, b remark) remark {
-			if a.isWhole {
-				return a
-			}
-			return remark{text: cmp.Or(a.text, b.text), deprecated: a.deprecated || b.deprecated}
-		},
+		own:  func(s *subschema) remark { return remark{shorten(s.Description, maxDescription), s.Deprecated} },
+		both: func(a, b remark) remark { return remark{cmp.Or(a.text, b.text), a.deprecated || b.deprecated} },
 	}
 	x.either = func(choices []edge) (common remark) {
 		choices = slices.DeleteFunc(choices, func(e edge) bool { return admitted.of(e.to) == kindNull })
@@ -190,7 +182,7 @@ func (d *describer) fields(path string, s *subschema, above []*subschema, isPart
 	}
 	for _, name := range sortedKeys(all) {
 		c := all[name]
-		if c.schema == nil && !c.required {
+		if k := d.kinds.of(s); c.schema == nil && !c.required || c.field != nil && k != 0 && k&kindObject == 0 {
 			continue
 		}
 		c.schema = cmp.Or(c.schema, anything)

@@ -5,8 +5,8 @@
 // has the reasons.
 //
 //	Compile ──► File ──► Checker.Check   one event; decode.go, metered.go, pattern.go, violation.go
-//	              ├────► Compare         what a change would break
-//	              └────► File.Describe   types and fields, for people; describe.go, describefields.go, general.go
+//	              ├────► Table.Change    what a change would break
+//	              └────► File.Describe   types and fields, for people
 //
 // A [Table] knows which schema applies to which store.
 package schema

@@ -242,10 +242,10 @@ func FuzzAllowedChangesKeepWriters(f *testing.F) {
 			if err != nil || failed != nil {
 				continue
 			}
-			if breaks := Compare(old, mustCompile(t, was)); breaks != nil {
+			if breaks := breaksOf(old, mustCompile(t, was)); breaks != nil {
 				t.Fatalf("%s differs from itself: %q", was, breaks)
 			}
-			for i := 0; i < 100 && Compare(old, next) == nil; i++ {
+			for i := 0; i < 100 && breaksOf(old, next) == nil; i++ {
 				v := d.value(2)
 				if got := verdict(next, "E", textOf(v)); got != "" && verdict(old, "E", textOf(v)) == "" &&
 					hasOnlyDeclared(v, slices.Clone(old.types["E"])) {
@@ -277,7 +277,7 @@ func FuzzFilesAndEvents(f *testing.F) {
 		}
 		if file, err := compile(string(raw)); err == nil {
 			file.Describe()
-			Compare(file, file)
+			breaksOf(file, file)
 			if got := verdict(file, "E", data); strings.Contains(got, "the validator fails") {
 				t.Fatal(got)
 			}

@@ -31,7 +31,7 @@ type spellings struct {
 	exact    map[string]bool
 	folded   map[string]string // by the result of fold
 	patterns []*matcher
-	isMap    bool // it has rules for all other names, and admits some
+	isMap    bool
 }
 
 func (m *metered) spellingsOf(s *subschema) (x spellings) {
@@ -47,12 +47,17 @@ func (m *metered) spellingsOf(s *subschema) (x spellings) {
 	for _, e := range s.under("patternProperties") {
 		x.patterns = append(x.patterns, m.matcherOf(e.pattern))
 	}
+	x.isMap = s.isMap()
+	return x
+}
+
+// isMap reports whether s has rules for all names that it does not list, and admits some.
+func (s *subschema) isMap() bool {
 	rest := s.child("additionalProperties")
 	if rest == nil && !slices.ContainsFunc(s.edges, edge.inPlace) { // a part could keep a field from it
 		rest = s.child("unevaluatedProperties")
 	}
-	x.isMap = rest != nil && !rest.isAnything() && !rest.isNothing()
-	return x
+	return hasRules(rest) && !rest.isNothing()
 }
 
 func (x *spellings) describes(name string) bool {

@@ -24,10 +24,9 @@ type subschema struct {
 	pattern  *pattern
 	height   int // of the subschemas that apply to the same value; negative while they are walked
 	// The library copies a value's names for it, since it or a subschema around it asks which are unevaluated.
-	isTracked  bool
-	isTop      bool // its properties are event types
-	isFirstUse bool // the file repeats it with its $id and other annotations
-	isChoice   bool // it is under anyOf, oneOf, if or not, so its tags are checked first
+	isTracked bool
+	isTop     bool // its properties are event types
+	isChoice  bool // it is under anyOf, oneOf, if or not, so its tags are checked first
 }
 
 // edge leads to a subschema.
@@ -91,9 +90,6 @@ func (s *subschema) resolved() *subschema {
 	}
 	return s
 }
-
-// isRepeat reports whether s refers to a type whose annotations belong to another use of it.
-func (s *subschema) isRepeat() bool { return s.Ref != nil && s.child("$ref").isFirstUse }
 
 func (s *subschema) isAnything() bool { return len(s.resolved().asserts) == 0 }
 

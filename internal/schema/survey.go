@@ -2,7 +2,6 @@ package schema
 
 import (
 	"fmt"
-	"maps"
 	"net/url"
 	"regexp"
 	"slices"
@@ -23,27 +22,14 @@ const (
 // for, and what it would misread.
 type survey struct {
 	work      int64
-	schemas   int                 // objects and booleans that may be schemas
-	inData    int                 // those that only a $ref can make schemas
-	resources map[string]resource // by their addresses
+	schemas   int               // objects and booleans that may be schemas
+	inData    int               // those that only a $ref can make schemas
+	resources map[string]string // the key of the rules of the object with each address
 	refs      map[reference]bool
 	largest   map[[2]string]int64 // the most work for a value by its name and its parent's
 	oldDraft  bool                // a $schema names a draft that has no $defs
 	tuples    bool                // items is an array, as up to draft 2019-09
 	anchors   map[string]int      // how often each $dynamicAnchor occurs
-	repeats   []repeat
-}
-
-// resource is an object with an id.
-type resource struct {
-	object
-	rules, annotations string // the keys of its two halves
-}
-
-// repeat is a later copy of a resource.
-type repeat struct {
-	object, first object
-	differs       bool // in its annotations
 }
 
 // reference is the text of a $ref, and the place.resource in which it is resolved.
@@ -66,10 +52,10 @@ var plainRef = regexp.MustCompile(`^[^#]*(#[^/%]*|#(/(\$defs|definitions|propert
 
 func surveyOf(doc value) (*survey, error) {
 	s := &survey{
-		resources: map[string]resource{}, refs: map[reference]bool{}, largest: map[[2]string]int64{},
+		resources: map[string]string{}, refs: map[reference]bool{}, largest: map[[2]string]int64{},
 		anchors: map[string]int{},
 	}
-	s.walk(doc, "", place{address: &url.URL{Scheme: "quorate", Path: "/schema"}})
+	s.walk(doc, "", place{scope: &scope{address: &url.URL{Scheme: "quorate", Path: "/schema"}}})
 	n, resources := int64(s.schemas), int64(len(s.resources))
 	for r := range s.refs {
 		ref := r.text
@@ -84,37 +70,7 @@ func surveyOf(doc value) (*survey, error) {
 		return nil, fmt.Errorf("it is too complex to compile quickly, with %s; "+
 			"put what is repeated into $defs, and refer to it with $ref", english.GroupedCount(s.schemas, "subschema"))
 	}
-	// TypeBox repeats a named type with its $id wherever it is used.
-	for _, r := range s.repeats {
-		o := r.object
-		id, _ := o["$id"].(string)
-		if strings.HasPrefix(id, "#") || !hasReferences(o) && o["$schema"] == nil { // it is an ordinary subschema
-			delete(o, "$id")
-			continue
-		}
-		maps.DeleteFunc(o, func(keyword string, _ value) bool { return !slices.Contains(describing, keyword) })
-		if o["$ref"] = id; r.differs {
-			r.first["x-first-use"] = firstUse{}
-		}
-	}
 	return s, nil
-}
-
-// firstUse tells the builder that a subschema isFirstUse. No file can have this value.
-type firstUse struct{}
-
-// hasReferences reports whether the meaning of a subschema may depend on its $id.
-func hasReferences(v value) bool {
-	if list, is := v.([]value); is {
-		return slices.ContainsFunc(list, hasReferences)
-	}
-	o, _ := v.(object)
-	for name, field := range o {
-		if slices.Contains([]string{"$ref", "$anchor", "$dynamicRef", "$dynamicAnchor"}, name) || hasReferences(field) {
-			return true
-		}
-	}
-	return false
 }
 
 func (s *survey) workOfTarget(ref string) int64 {
@@ -134,14 +90,14 @@ func targetKey(parent, name string) [2]string {
 
 // place is where a value is in the file.
 type place struct {
-	depth, pointer int      // its levels, and the length of its JSON Pointer
-	base           int      // the length of the ids around it, against which the library resolves each reference
-	address        *url.URL // the result of those ids
-	resource       int      // a number for the nearest object with an id
-	parent         string   // the name of the value that contains it
-	isMap          bool     // see mapsOfSchemas
-	isData         bool     // see notSchemas; only a $ref makes it a schema
-	inEnum         bool     // it is data too, but the library looks into it
+	depth, pointer int // its levels, and the length of its JSON Pointer
+	base           int // the length of the ids around it, against which the library resolves each reference
+	scope          *scope
+	resource       int    // a number for the nearest object with an id
+	parent         string // the name of the value that contains it
+	isMap          bool   // see mapsOfSchemas
+	isData         bool   // see notSchemas; only a $ref makes it a schema
+	inEnum         bool   // it is data too, but the library looks into it
 }
 
 func (at place) isSchema() bool { return !at.isData && !at.inEnum }
@@ -149,7 +105,7 @@ func (at place) isSchema() bool { return !at.isData && !at.inEnum }
 // walk returns the work that the value causes if it is a schema.
 func (s *survey) walk(v value, name string, at place) (work int64) {
 	own := int64(150)
-	inner := place{depth: at.depth + 1, base: at.base, address: at.address, resource: at.resource, parent: name,
+	inner := place{depth: at.depth + 1, base: at.base, scope: at.scope, resource: at.resource, parent: name,
 		isData: at.isData, inEnum: at.inEnum}
 	switch v := v.(type) {
 	case bool:
@@ -178,7 +134,10 @@ func (s *survey) walk(v value, name string, at place) (work int64) {
 			}
 			inner.resource = at.resource
 			if id := s.noteKeywords(v, at); id != "" && s.work <= maxCompileWork {
-				inner.base, inner.address = inner.base+len(id), s.noteResource(v, id, at)
+				inner.base, inner.scope = inner.base+len(id), s.noteResource(v, id, at)
+			}
+			if ref, is := v["$ref"].(string); is && at.isSchema() && s.work <= maxCompileWork {
+				v["$ref"] = inner.scope.redirect(ref)
 			}
 		}
 		for _, field := range sortedKeys(v) {
@@ -249,33 +208,3 @@ func (s *survey) noteKeywords(o object, at place) string {
 	}
 	return id
 }
-
-// noteResource returns the address of an object with an id.
-func (s *survey) noteResource(o object, id string, at place) *url.URL {
-	address, err := at.address.Parse(id)
-	if err != nil { // the library refuses it, if it is a schema's
-		address = at.address
-	}
-	rules, annotations := object{}, object{}
-	for keyword, v := range o {
-		if slices.Contains(describing, keyword) {
-			annotations[keyword] = v
-		} else {
-			rules[keyword] = v
-		}
-	}
-	m, name := unmetered(), address.String()
-	own := resource{o, string(digest(appendKey(nil, rules, m))), string(digest(appendKey(nil, annotations, m)))}
-	s.work += 2*m.used + 20*int64(len(name))
-	if first, known := s.resources[name]; !known && at.isSchema() {
-		s.resources[name] = own
-	} else if first.rules == own.rules && at.isSchema() && o["$id"] == id {
-		s.repeats = append(s.repeats, repeat{o, first.object, first.annotations != own.annotations})
-	} else { // it still lengthens the library's list
-		s.resources[fmt.Sprint(len(s.resources), " ", name)] = own
-	}
-	return address
-}
-
-// describing has the keywords in which the copies of a named type may differ.
-var describing = []string{"title", "description", "default", "examples", "deprecated", "readOnly", "writeOnly"}

@@ -33,6 +33,15 @@ func (f fault) guards() error {
 	return nil
 }
 
+// kinds returns the JSON types that would have avoided a guard's error.
+func (f fault) kinds() kinds {
+	k := f.source.kinds
+	for _, other := range f.others {
+		k |= other.kinds()
+	}
+	return k
+}
+
 // choose returns the error to report: the first by its path, whatever the order in which the library has found them.
 func (m *metered) choose(e *jsonschema.ValidationError) fault {
 	own := fault{ValidationError: e, source: m.sources[e.SchemaURL]}
@@ -84,7 +93,7 @@ func (m *metered) chooseAlternative(own fault) fault {
 	// The values of one alternative are not all that fits, if another one has other JSON types than null.
 	if len(meant) == 1 && meant[0].guards() == broken("enum") &&
 		len(meant[0].InstanceLocation) == len(own.InstanceLocation) &&
-		slices.ContainsFunc(mistyped, func(f fault) bool { return f.source.kinds&^kindNull != 0 }) {
+		slices.ContainsFunc(mistyped, func(f fault) bool { return f.kinds()&^kindNull != 0 }) {
 		return own
 	}
 	if untagged != nil { // an alternative that has the right tag may still have another enum that is wrong
@@ -178,11 +187,7 @@ func mustBeIn(values *valueSet) string {
 func (f fault) words() (rule, message string) {
 	switch f.guards() {
 	case broken("type"):
-		k := f.source.kinds
-		for _, other := range f.others {
-			k |= other.source.kinds
-		}
-		return "type", "must be " + k.String()
+		return "type", "must be " + f.kinds().String()
 	case broken("enum"):
 		if f.source.Const != nil {
 			return "const", mustBeIn(f.source.values)
