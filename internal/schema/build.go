@@ -21,7 +21,7 @@ type builder struct {
 	patterns patterns
 	built    map[*jsonschema.Schema]*subschema
 	all      []*subschema
-	unions   []union
+	unions   []*subschema // those with a discriminator
 	lint     lint
 	err      error // the first
 }
@@ -138,7 +138,7 @@ func (b *builder) fill(s *subschema) {
 		tag, is = discriminator["propertyName"].(string)
 	}
 	if is {
-		b.unions = append(b.unions, union{s, tag})
+		s.discriminator, b.unions = tag, append(b.unions, s)
 		if len(s.OneOf)+len(s.AnyOf) > 0 && !slices.Contains(s.Required, tag) {
 			s.Required = append(s.Required, tag)
 		}

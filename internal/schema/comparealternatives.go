@@ -108,9 +108,13 @@ func (c *comparison) alternatives(p pair, at spot, keyword string) {
 			return
 		}
 	}
-	switches := c.switchesOf(was, setOf(p.old.Required), kinds)
+	if !slices.Contains(taken, false) {
+		return
+	}
+	stored := c.shapesOf(was)
+	switches := c.switchesOf(p.old, stored, kinds)
 	for j, next := range is {
-		if !taken[j] && slices.ContainsFunc(was, func(old edge) bool {
+		if !taken[j] && slices.ContainsFunc(stored, func(old edge) bool {
 			return !(isEnum(old) && isEnum(next)) &&
 				slices.ContainsFunc(switches, func(tags tagFilter) bool { return !isToldBy(old, next, tags) })
 		}) {
@@ -122,9 +126,33 @@ func (c *comparison) alternatives(p pair, at spot, keyword string) {
 // tagFilter reports whether a tag counts.
 type tagFilter func(tag string) bool
 
-// switchesOf returns the ways in which readers may tell the alternatives apart: each required tag that does it alone,
-// or else all that help. With one object among them, readers have no way yet.
-func (c *comparison) switchesOf(all []edge, required map[string]bool, among kinds) (switches []tagFilter) {
+func onlyTag(name string) tagFilter { return func(tag string) bool { return tag == name } }
+
+// shapesOf returns the alternatives that readers meet in stored events: also the retired ones, and those of a union
+// within.
+func (c *comparison) shapesOf(all []edge) (shapes []edge) {
+	for _, e := range all {
+		c.meter.charge(workPerPair)
+		if e.to = e.to.resolved(); e.to.kinds == 0 {
+			e.to = new(*e.to)
+			e.to.kinds = e.to.declared
+		}
+		if keyword := unionKeyword(e.to); keyword != "" && e.to.Required == nil {
+			shapes = append(shapes, c.shapesOf(e.to.under(keyword))...)
+		} else {
+			shapes = append(shapes, e)
+		}
+	}
+	return shapes
+}
+
+// switchesOf returns the ways in which readers may tell the alternatives of a union apart: its discriminator, each
+// required tag that does it alone, or else all that help. If none helps, any tag counts.
+func (c *comparison) switchesOf(union *subschema, all []edge, among kinds) (switches []tagFilter) {
+	if union.discriminator != "" {
+		return []tagFilter{onlyTag(union.discriminator)}
+	}
+	required, helps := setOf(union.Required), map[string]bool{}
 	objects, seen, distinct := 0, map[string]*valueSet{}, map[string]int{}
 	for _, e := range all {
 		if c.kinds.of(e.to)&among&kindObject == 0 {
@@ -136,6 +164,9 @@ func (c *comparison) switchesOf(all []edge, required map[string]bool, among kind
 			if !required[name] && !tags.required[name] {
 				continue
 			}
+			if seen[name] != nil && !maps.Equal(seen[name].keys, values.keys) {
+				helps[name] = true
+			}
 			seen[name] = cmp.Or(seen[name], new(valueSet))
 			distinct[name] += oneIf(!c.overlap(values, seen[name]))
 			c.meter.charge(workPerValue * len(values.list))
@@ -144,11 +175,11 @@ func (c *comparison) switchesOf(all []edge, required map[string]bool, among kind
 	}
 	for _, name := range sortedKeys(distinct) {
 		if distinct[name] == objects && objects > 1 {
-			switches = append(switches, func(tag string) bool { return tag == name })
+			switches = append(switches, onlyTag(name))
 		}
 	}
 	if switches == nil {
-		return []tagFilter{func(tag string) bool { return objects < 2 || distinct[tag] > 1 }}
+		return []tagFilter{func(tag string) bool { return len(helps) == 0 || helps[tag] }}
 	}
 	return switches
 }

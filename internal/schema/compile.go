@@ -87,7 +87,8 @@ func compile(text string) (*File, error) {
 
 func errOutside(to string) error {
 	return fmt.Errorf("it refers to %q, which is not part of it, and a node loads nothing; copy what you need into "+
-		"$defs. $schema may name draft 4, 6, 7, 2019-09 or 2020-12", strings.TrimPrefix(to, "quorate:///"))
+		"$defs, or up to draft 7 into definitions. "+
+		"$schema may name draft 4, 6, 7, 2019-09 or 2020-12", strings.TrimPrefix(to, "quorate:///"))
 }
 
 func explainCompile(err error, doc value) error {

@@ -506,3 +506,29 @@ func TestDescribe(t *testing.T) {
 		t.Errorf("shared subschemas give %d bytes for %d types", len(raw), len(types))
 	}
 }
+
+func TestReferencesAlwaysResolveAlike(t *testing.T) {
+	const draft7 = `{"$schema":"http://json-schema.org/draft-07/schema#",`
+	const anchored = `{"$id":"m","definitions":{"c":{"$id":"#c","type":"integer"}},"items":{"$ref":"#c"}}`
+	for file, want := range map[string]string{
+		draft7 + `"$defs":{"M":{"$id":"M"}},"properties":{"A":{"$ref":"M"},"E":{"$ref":"#/$defs/M"}}}`: "refused",
+		`{"x-a":{"$anchor":"m"},"properties":{"A":{"$ref":"#m"},"E":{"$ref":"#/x-a"}}}`:                "refused",
+		draft7 + `"definitions":{"i":{"type":"integer"}},
+			"$defs":{"o":{"$id":"o","definitions":{"i":{}},"items":{"items":{"$ref":"#/definitions/i"}}}},
+			"properties":{"A":{"$ref":"#/$defs/o"},"E":{"$ref":"#/$defs/o/items"}}}`: "type",
+		draft7 + `"properties":{"A":` + anchored + `,"E":` + anchored + `}}`:                     "type",
+		fileOf(`{"$id":"urn:a:b","items":{"$ref":"money.json"}}`):                                "refused",
+		fileOf(`{"$id":"urn:a:b","$defs":{"m":{"$id":"M","type":"null"}},"items":{"$ref":"M"}}`): "type",
+		fileOf(`{"pattern":"(a)\\10"}`):                                                          "refused",
+	} {
+		for range 20 {
+			got := "refused"
+			if f, err := Compile([]byte(file)); err == nil {
+				got, _, _ = strings.Cut(verdict(f, "E", `["a"]`), ":")
+			}
+			if got != want {
+				t.Fatalf("%s: %q, want %q", file, got, want)
+			}
+		}
+	}
+}

@@ -53,27 +53,21 @@ func (l *lint) undescribed(top *subschema, f *File) {
 	}
 }
 
-// union is a subschema with the name of its discriminator.
-type union struct {
-	*subschema
-	tag string
-}
-
 // unions warns of discriminators that select no alternative, as far as that is quickly seen.
-func (l *lint) unions(all []union) {
+func (l *lint) unions(all []*subschema) {
 	_, finished := compareWithin(maxCompareWork/10, func(c *comparison) {
 		for _, u := range all {
 			choices := u.under("anyOf", "oneOf")
 			selects := choices != nil || u.values != nil
 			for i, e := range choices {
-				selects = selects && c.tags.of(e.to).values[u.tag] != nil &&
+				selects = selects && c.tags.of(e.to).values[u.discriminator] != nil &&
 					!slices.ContainsFunc(choices[:i], func(other edge) bool {
-						return !c.differ(e.to, other.to, kindObject, func(tag string) bool { return tag == u.tag })
+						return !c.differ(e.to, other.to, kindObject, onlyTag(u.discriminator))
 					})
 			}
 			if !selects {
-				l.add(u.subschema, "has a discriminator that is not checked; "+
-					"list the alternatives in oneOf, and give %.40q a const in each", u.tag)
+				l.add(u, "has a discriminator that is not checked; "+
+					"list the alternatives in oneOf, and give %.40q a const in each", u.discriminator)
 			}
 		}
 	})

@@ -279,6 +279,8 @@ func (t *translator) escape(inClass bool) string {
 		return fmt.Sprintf(`\x%02x`, t.take(1)[0]%32)
 	case e == `\x` && len(t.rest) > 1 && strings.Trim(t.rest[:2], "0123456789abcdefABCDEF") == "":
 		return e + t.take(2)
+	case !inClass && e >= `\1` && e <= `\9`: // Go would take a backreference of two digits for an octal
+		return e + "(?:)"
 	case e == `\Q`: // Go would quote what this translator has added
 		return `\k`
 	default:

@@ -23,8 +23,13 @@ var describing = []string{"title", "description", "default", "examples", "deprec
 
 // noteResource returns the scope of an object with an id.
 func (s *survey) noteResource(o object, id string, at place) *scope {
+	if !at.isSchema() { // it lengthens the library's list if a reference leads there
+		s.resources[fmt.Sprint(len(s.resources), " ")] = ""
+		return at.scope
+	}
 	address, err := at.scope.address.Parse(id)
-	if err != nil { // the library refuses it, if it is a schema's
+	isAnchor := strings.HasPrefix(id, "#")
+	if err != nil || isAnchor && at.scope.renamed != nil { // the library refuses the former
 		return at.scope
 	}
 	rules := maps.Clone(o)
@@ -33,16 +38,18 @@ func (s *survey) noteResource(o object, id string, at place) *scope {
 	key := string(digest(appendKey(nil, rules, m)))
 	s.work += 2*m.used + 20*int64(len(name))
 	first, known := s.resources[name]
-	if first == key && at.isSchema() && o["$id"] == id {
-		if strings.HasPrefix(id, "#") || !hasReferences(o) && o["$schema"] == nil { // it is an ordinary subschema
+	if first == key && o["$id"] == id {
+		if isAnchor || !hasReferences(o) && o["$schema"] == nil { // it is an ordinary subschema
 			delete(o, "$id")
 			return own
 		}
 		own.renamed = new(*address)
 		own.renamed.RawQuery += fmt.Sprint("&copy=", len(s.resources))
 		o["$id"] = own.renamed.String()
+	} else if o["$id"] == id && !isAnchor && at.scope.address.Opaque != "" { // see redirect
+		o["$id"] = name
 	}
-	if known || !at.isSchema() { // it still lengthens the library's list
+	if known { // it still lengthens the library's list
 		name = fmt.Sprint(len(s.resources), " ", name)
 	}
 	s.resources[name] = key
@@ -66,7 +73,31 @@ func (x *scope) redirect(ref string) string {
 		}
 		return around.renamed.String()
 	}
+	if target != "" && x.address.Opaque != "" { // below a URN, the library takes every relative address for the URN
+		if to, err := x.address.Parse(ref); err == nil {
+			return to.String()
+		}
+	}
 	return ref
+}
+
+// hidesSchemas reports whether the library does not look for subschemas under the keyword. See place.draft.
+func hidesSchemas(keyword string, draft int) bool {
+	since, known := assertions[keyword]
+	if keyword == "$defs" || keyword == "contentSchema" {
+		since, known = 2019, true
+	}
+	return !known && keyword != "definitions" || draft != 0 && since > draft
+}
+
+// forgetNames removes the id and anchors of a hidden subschema, which the drafts ignore. The library would learn them
+// once a pointer leads there, in the random order of a map, so that the file would not always compile alike.
+func forgetNames(o object) {
+	for _, keyword := range []string{"$id", "id", "$anchor", "$dynamicAnchor"} {
+		if _, is := o[keyword].(string); is {
+			delete(o, keyword)
+		}
+	}
 }
 
 // hasReferences reports whether the meaning of a subschema may depend on its $id.

@@ -14,15 +14,16 @@ type subschema struct {
 	*jsonschema.Schema
 	edges []edge
 
-	asserts  []string // the keywords in it that can refuse a value
-	kinds    kinds    // the JSON types that its own keywords admit
-	declared kinds    // the same, apart from a not that retires it
-	values   *valueSet
-	content  string  // its contentEncoding and contentMediaType, which only readers use
-	assumed  *member // its default
-	format   string  // only formatNamed knows whether it is checked
-	pattern  *pattern
-	height   int // of the subschemas that apply to the same value; negative while they are walked
+	asserts       []string // the keywords in it that can refuse a value
+	kinds         kinds    // the JSON types that its own keywords admit
+	declared      kinds    // the same, apart from a not that retires it
+	values        *valueSet
+	content       string  // its contentEncoding and contentMediaType, which only readers use
+	assumed       *member // its default
+	format        string  // only formatNamed knows whether it is checked
+	pattern       *pattern
+	discriminator string
+	height        int // of the subschemas that apply to the same value; negative while they are walked
 	// The library copies a value's names for it, since it or a subschema around it asks which are unevaluated.
 	isTracked bool
 	isTop     bool // its properties are event types

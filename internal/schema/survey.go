@@ -85,7 +85,8 @@ func (s *survey) workOfTarget(ref string) int64 {
 
 // targetKey is the same for all spellings of an index. The library compiles the target again for each.
 func targetKey(parent, name string) [2]string {
-	return [2]string{strings.TrimLeft(parent, "+-0"), strings.TrimLeft(name, "+-0")}
+	end := func(token string) string { return strings.TrimLeft(token[max(len(token)-60, 0):], "+-0") }
+	return [2]string{end(parent), end(name)}
 }
 
 // place is where a value is in the file.
@@ -98,6 +99,9 @@ type place struct {
 	isMap          bool   // see mapsOfSchemas
 	isData         bool   // see notSchemas; only a $ref makes it a schema
 	inEnum         bool   // it is data too, but the library looks into it
+	isLiteral      bool   // it is a value of enum or of notSchemas, which must stay as it is
+	isHidden       bool   // it is under a keyword that its draft lacks
+	draft          int    // 7 for all up to that one; otherwise 0
 }
 
 func (at place) isSchema() bool { return !at.isData && !at.inEnum }
@@ -106,7 +110,7 @@ func (at place) isSchema() bool { return !at.isData && !at.inEnum }
 func (s *survey) walk(v value, name string, at place) (work int64) {
 	own := int64(150)
 	inner := place{depth: at.depth + 1, base: at.base, scope: at.scope, resource: at.resource, parent: name,
-		isData: at.isData, inEnum: at.inEnum}
+		isData: at.isData, inEnum: at.inEnum, isLiteral: at.isLiteral, isHidden: at.isHidden, draft: at.draft}
 	switch v := v.(type) {
 	case bool:
 		if name != "additionalProperties" {
@@ -129,6 +133,11 @@ func (s *survey) walk(v value, name string, at place) (work int64) {
 		}
 	case object:
 		if own = s.noteSchema(at); !at.isMap {
+			if at.isHidden && !at.isLiteral {
+				forgetNames(v)
+			} else if draft, is := v["$schema"].(string); is {
+				inner.draft = 7 * oneIf(strings.Contains(draft, "draft-0"))
+			}
 			if v["$id"] != nil || v["id"] != nil {
 				at.resource = s.schemas + s.inData
 			}
@@ -146,6 +155,8 @@ func (s *survey) walk(v value, name string, at place) (work int64) {
 			inner.isData = at.isData || !at.isMap &&
 				(slices.Contains(notSchemas, field) || strings.HasPrefix(field, "x-"))
 			inner.inEnum = at.inEnum || !at.isMap && field == "enum"
+			inner.isLiteral = at.isLiteral || inner.inEnum || !at.isMap && slices.Contains(notSchemas, field)
+			inner.isHidden = at.isHidden || !at.isMap && hidesSchemas(field, inner.draft)
 			work += s.walk(v[field], field, inner)
 		}
 	case nil:

@@ -184,9 +184,13 @@ func TestWorstDescriptions(t *testing.T) {
 func worstFiles() map[string]func(n int) string {
 	long := strings.Repeat("k", 1000)
 	return map[string]func(n int) string{
-		"fields":   func(n int) string { return fileOf(`{"properties":{` + numbered(`"%05d":{"type":"string"}`, n) + `}}`) },
-		"unknown":  func(n int) string { return fileOf(`{` + numbered(`"%d":1`, n) + `}`) },
-		"data":     func(n int) string { return fileOf(`{"x-table":[` + repeated(`0,0,0,0`, n) + `]}`) },
+		"fields":  func(n int) string { return fileOf(`{"properties":{` + numbered(`"%05d":{"type":"string"}`, n) + `}}`) },
+		"unknown": func(n int) string { return fileOf(`{` + numbered(`"%d":1`, n) + `}`) },
+		"data":    func(n int) string { return fileOf(`{"x-table":[` + repeated(`0,0,0,0`, n) + `]}`) },
+		"data under a long name": func(n int) string {
+			return fileOf(`{"default":{"$id":"/` + strings.Repeat(" ", 100_000) + `","` + strings.Repeat("0", 200_000) +
+				`":[` + repeated(`{"$id":"/x"}`, n) + `]}}`)
+		},
 		"examples": func(n int) string { return fileOf(`{"examples":[` + repeated(`{},{},{}`, n) + `]}`) },
 		"inherited tags": func(n int) string {
 			return withDefs(`"a":{"oneOf":[` + repeated(`{"type":"object","$ref":"#/$defs/b"}`, n) +
