@@ -1,7 +1,6 @@
 package schema
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 
@@ -108,83 +107,26 @@ func (c *comparison) alternatives(p pair, at spot, keyword string) {
 			return
 		}
 	}
-	if !slices.Contains(taken, false) {
-		return
-	}
 	stored := c.shapesOf(was)
-	switches := c.switchesOf(p.old, stored, kinds)
+	before := c.switchesOf(p.old, stored, kinds)
+	filters, breaks := before.filters(), len(c.breaks)
 	for j, next := range is {
 		if !taken[j] && slices.ContainsFunc(stored, func(old edge) bool {
 			return !(isEnum(old) && isEnum(next)) &&
-				slices.ContainsFunc(switches, func(tags tagFilter) bool { return !isToldBy(old, next, tags) })
+				slices.ContainsFunc(filters, func(tags tagFilter) bool { return !isToldBy(old, next, tags) })
 		}) {
 			c.add(at, "gets an alternative of %s that readers cannot tell from an earlier one", keyword)
 		}
 	}
-}
-
-// tagFilter reports whether a tag counts.
-type tagFilter func(tag string) bool
-
-func onlyTag(name string) tagFilter { return func(tag string) bool { return tag == name } }
-
-// shapesOf returns the alternatives that readers meet in stored events: also the retired ones, and those of a union
-// within.
-func (c *comparison) shapesOf(all []edge) (shapes []edge) {
-	for _, e := range all {
-		c.meter.charge(workPerPair)
-		if e.to = e.to.resolved(); e.to.kinds == 0 {
-			e.to = new(*e.to)
-			e.to.kinds = e.to.declared
-		}
-		if keyword := unionKeyword(e.to); keyword != "" && e.to.Required == nil {
-			shapes = append(shapes, c.shapesOf(e.to.under(keyword))...)
-		} else {
-			shapes = append(shapes, e)
-		}
-	}
-	return shapes
-}
-
-// switchesOf returns the ways in which readers may tell the alternatives of a union apart: its discriminator, each
-// required tag that does it alone, or else all that help. If none helps, any tag counts.
-func (c *comparison) switchesOf(union *subschema, all []edge, among kinds) (switches []tagFilter) {
-	if union.discriminator != "" {
-		return []tagFilter{onlyTag(union.discriminator)}
-	}
-	required, helps := setOf(union.Required), map[string]bool{}
-	objects, seen, distinct := 0, map[string]*valueSet{}, map[string]int{}
-	for _, e := range all {
-		if c.kinds.of(e.to)&among&kindObject == 0 {
-			continue
-		}
-		objects++
-		tags := c.tags.of(e.to.resolved())
-		for name, values := range tags.values {
-			if !required[name] && !tags.required[name] {
-				continue
+	if len(c.breaks) == breaks && before.objects > 1 {
+		after := c.switchesOf(p.next, c.shapesOf(is), kinds)
+		for _, tag := range before.alone {
+			if c.meter.charge(10 * len(after.alone)); after.objects > 1 && !slices.Contains(after.alone, tag) {
+				c.add(at, "has alternatives of %s that %.40q no longer tells apart", keyword, tag)
 			}
-			if seen[name] != nil && !maps.Equal(seen[name].keys, values.keys) {
-				helps[name] = true
-			}
-			seen[name] = cmp.Or(seen[name], new(valueSet))
-			distinct[name] += oneIf(!c.overlap(values, seen[name]))
-			c.meter.charge(workPerValue * len(values.list))
-			seen[name].add(values.list...)
 		}
 	}
-	for _, name := range sortedKeys(distinct) {
-		if distinct[name] == objects && objects > 1 {
-			switches = append(switches, onlyTag(name))
-		}
-	}
-	if switches == nil {
-		return []tagFilter{func(tag string) bool { return len(helps) == 0 || helps[tag] }}
-	}
-	return switches
 }
-
-func everyTag(string) bool { return true }
 
 // differ reports whether no value of these kinds fits both, as their JSON types, their values or a tag that counts
 // show.

@@ -422,6 +422,18 @@ func TestARepeatedTypeHasOnlyItsOwnAnnotations(t *testing.T) {
 	}
 }
 
+func TestAnImportOfTypeBoxHasItsOwnAnnotations(t *testing.T) {
+	for _, rules := range []string{`"type":"object"`, `"items":{"$ref":"Address"}`} {
+		use := func(text string) string {
+			return `{"$defs":{"Address":{"$id":"Address","description":"` + text + `",` + rules + `}},"$ref":"Address"}`
+		}
+		got := mustCompile(t, `{"properties":{"A":`+use("Billing.")+`,"B":`+use("Shipping.")+`}}`).Describe()
+		if got[0].Description != "Billing." || got[1].Description != "Shipping." {
+			t.Errorf("%+v", got)
+		}
+	}
+}
+
 func TestTheMostSpecificPartDescribes(t *testing.T) {
 	part := func(text string) string {
 		return fmt.Sprintf(`{"description":%q,"properties":{"id":{"description":%[1]q}}}`, text)

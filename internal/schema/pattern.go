@@ -129,11 +129,13 @@ func (t *translator) skip(prefix string) (has bool) {
 // body compiles up to the end, or up to a ) that it has not opened. It reports whether that has succeeded.
 func (t *translator) body(p *pattern, depth int) bool {
 	var out strings.Builder
-	dot := `[^\n\r\x{2028}\x{2029}]`
+	const withinALine = `[^\n\r\x{2028}\x{2029}]`
+	dot := withinALine
+	var open []string // for each group, the dot outside it
 	if out.WriteString(t.leading); strings.Contains(t.leading, "s") {
 		dot = "."
 	}
-	for open := 0; t.rest != "" && (open > 0 || t.rest[0] != ')') && p.err == nil; {
+	for t.rest != "" && (len(open) > 0 || t.rest[0] != ')') && p.err == nil {
 		switch c := t.rest[0]; {
 		case c == '\\':
 			out.WriteString(t.escape(false))
@@ -142,9 +144,9 @@ func (t *translator) body(p *pattern, depth int) bool {
 		case t.skip("."):
 			out.WriteString(dot)
 		case t.skip(")"):
-			open--
+			dot, open = open[len(open)-1], open[:len(open)-1]
 			out.WriteByte(')')
-		case c == '|' && open == 0 && depth == 0:
+		case c == '|' && len(open) == 0 && depth == 0:
 			isClosed := strings.HasSuffix(out.String(), "$") && strings.HasPrefix(t.rest, "|^")
 			p.hasOpenBranch = p.hasOpenBranch || !isClosed
 			out.WriteString(t.take(1))
@@ -164,12 +166,14 @@ func (t *translator) body(p *pattern, depth int) bool {
 			}
 			out.WriteString(flags)
 			t.folds = t.folds || strings.Contains(flags, "i")
+			if strings.HasSuffix(flags, ":") {
+				open = append(open, dot)
+			}
 			if strings.Contains(flags, "s") {
 				dot = "."
 			}
-			open += strings.Count(flags, ":")
 		case t.skip("(?:"), t.skip(namedGroup.FindString(t.rest)), !strings.HasPrefix(t.rest, "(?") && t.skip("("):
-			open++
+			open = append(open, dot)
 			out.WriteString("(?:")
 		default:
 			p.err = fmt.Errorf("the group %.10s is not supported", t.rest)

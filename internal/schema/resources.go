@@ -81,6 +81,25 @@ func (x *scope) redirect(ref string) string {
 	return ref
 }
 
+// importedBy returns the definition that an object both has and refers to by its id, as TypeBox imports one of a
+// module. It has the annotations of this use.
+func importedBy(o object, at place) object {
+	ref, is := o["$ref"].(string)
+	if definition, _ := lookUp(o, []string{"$defs", ref}).(object); is && at.isSchema() && definition["$id"] == ref {
+		return definition
+	}
+	return nil
+}
+
+// idOf returns the id that noteResource has left to an object, or else gives it a new one.
+func (s *survey) idOf(o object) value {
+	if o["$id"] == nil {
+		name := fmt.Sprint(fileURL, "?copy=", len(s.resources))
+		o["$id"], s.resources[name] = name, ""
+	}
+	return o["$id"]
+}
+
 // hidesSchemas reports whether the library does not look for subschemas under the keyword. See place.draft.
 func hidesSchemas(keyword string, draft int) bool {
 	since, known := assertions[keyword]

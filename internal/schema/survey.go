@@ -149,6 +149,7 @@ func (s *survey) walk(v value, name string, at place) (work int64) {
 				v["$ref"] = inner.scope.redirect(ref)
 			}
 		}
+		imported := importedBy(v, at)
 		for _, field := range sortedKeys(v) {
 			inner.pointer = at.pointer + 1 + 3*len(field)
 			inner.isMap = !at.isMap && slices.Contains(mapsOfSchemas, field)
@@ -158,6 +159,9 @@ func (s *survey) walk(v value, name string, at place) (work int64) {
 			inner.isLiteral = at.isLiteral || inner.inEnum || !at.isMap && slices.Contains(notSchemas, field)
 			inner.isHidden = at.isHidden || !at.isMap && hidesSchemas(field, inner.draft)
 			work += s.walk(v[field], field, inner)
+		}
+		if imported != nil && !at.isHidden && inner.draft == 0 {
+			v["$ref"] = s.idOf(imported)
 		}
 	case nil:
 	default:
