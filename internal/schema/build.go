@@ -17,7 +17,7 @@ const maxHeight = 32
 // builder turns what the library has compiled into subschemas, and refuses what cannot be bounded.
 type builder struct {
 	doc      value
-	anchors  map[string]int // see survey
+	links    *linked
 	patterns patterns
 	built    map[*jsonschema.Schema]*subschema
 	all      []*subschema
@@ -26,9 +26,9 @@ type builder struct {
 	err      error // the first
 }
 
-func newBuilder(doc value, anchors map[string]int) *builder {
+func newBuilder(doc value, links *linked) *builder {
 	return &builder{
-		doc: doc, anchors: anchors, patterns: patterns{known: map[string]*pattern{}},
+		doc: doc, links: links, patterns: patterns{known: map[string]*pattern{}},
 		built: map[*jsonschema.Schema]*subschema{}, lint: lint{keys: map[string]string{}},
 	}
 }
@@ -103,11 +103,7 @@ func (b *builder) subschemaOf(compiled *jsonschema.Schema) *subschema {
 }
 
 func (b *builder) fill(s *subschema) {
-	address, fragment, _ := strings.Cut(s.Location, "#")
-	if address != fileURL {
-		b.err = errOutside(address)
-		return
-	}
+	_, fragment, _ := strings.Cut(s.Location, "#")
 	if s.Bool != nil && !*s.Bool {
 		s.kinds, s.asserts = 0, nothing.asserts
 	}
@@ -115,8 +111,8 @@ func (b *builder) fill(s *subschema) {
 	if s.asserts == nil {
 		s.asserts = b.lint.keywords(s, raw)
 	}
-	if ref, is := raw["$ref"].(string); is && s.Ref != nil {
-		b.lint.shadowed(s, ref, b.doc)
+	if s.Ref != nil {
+		b.lint.shadowed(s, b.links.written[unescaped(fragment)], b.doc)
 	}
 	s.Description, _ = raw["description"].(string)
 	if v, has := raw["default"]; has {
@@ -225,9 +221,7 @@ func (b *builder) fillEdges(s *subschema) {
 			s.edges = append(s.edges, edge{keyword: keyword, to: to})
 		}
 	}
-	if s.RecursiveRef != nil || s.DynamicRef != nil && b.anchors[s.DynamicRef.Anchor] > 1 {
-		b.refuse(s, "has a reference whose target depends on how it is reached; use $ref")
-	} else if s.DynamicRef != nil {
+	if s.DynamicRef != nil {
 		add("allOf", "", s.DynamicRef.Ref)
 	}
 	add("$ref", "", s.Ref)

@@ -14,8 +14,10 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// fileURL is the address of every file. It has a path, so that a relative $id resolves.
-const fileURL = "quorate:///schema"
+const (
+	fileURL      = "quorate:///schema" // the address of every file; it has a path, so that a relative $id resolves
+	maxFileDepth = 64
+)
 
 // File is a compiled schema. It may be used from several goroutines.
 type File struct {
@@ -57,18 +59,19 @@ func compile(text string) (*File, error) {
 	if flaw != nil {
 		return nil, fmt.Errorf("%s %s", pointerTo(flaw.steps(), func(step) bool { return true }), flaw.message)
 	}
-	if _, is := doc.(object); !is {
+	top, is := doc.(object)
+	if !is {
 		return nil, fmt.Errorf("it is %s, and must be a JSON object", kindOf(doc))
 	}
-	found, err := surveyOf(doc)
+	links, err := link(top)
 	if err != nil {
 		return nil, err
 	}
-	b := newBuilder(doc, found.anchors)
+	b := newBuilder(doc, links)
 	c := jsonschema.NewCompiler()
 	c.UseLoader(nil)
 	c.UseRegexpEngine(b.patterns.compile)
-	if c.DefaultDraft(jsonschema.Draft2020); found.tuples { // TypeBox and Pydantic 1 name no draft
+	if c.DefaultDraft(jsonschema.Draft2020); links.draft == 2019 {
 		c.DefaultDraft(jsonschema.Draft2019)
 	}
 	if err := c.AddResource(fileURL, doc); err != nil {
@@ -76,24 +79,18 @@ func compile(text string) (*File, error) {
 	}
 	root, err := c.Compile(fileURL)
 	if err != nil {
-		return nil, explainCompile(err, doc)
+		return nil, explainCompile(err, doc, links)
 	}
 	f, err := b.file(root)
 	if err == nil {
-		f.work = found.work
+		f.work = links.work
 	}
 	return f, err
 }
 
-func errOutside(to string) error {
-	return fmt.Errorf("it refers to %q, which is not part of it, and a node loads nothing; copy what you need into "+
-		"$defs, or up to draft 7 into definitions. "+
-		"$schema may name draft 4, 6, 7, 2019-09 or 2020-12", strings.TrimPrefix(to, "quorate:///"))
-}
-
-func explainCompile(err error, doc value) error {
-	if load, is := errors.AsType[*jsonschema.LoadURLError](err); is {
-		return errOutside(load.URL)
+func explainCompile(err error, doc value, links *linked) error {
+	if load, is := errors.AsType[*jsonschema.LoadURLError](err); is && links.faults[load.URL] != nil {
+		return links.faults[load.URL]
 	}
 	invalid, is := errors.AsType[*jsonschema.SchemaValidationError](err)
 	if !is {
@@ -139,12 +136,17 @@ var (
 	escapeToken   = strings.NewReplacer("~", "~0", "/", "~1")
 )
 
+// unescaped decodes the fragment of a URL. Some tools write a name with % as it is.
+func unescaped(fragment string) string {
+	if plain, err := url.PathUnescape(fragment); err == nil {
+		return plain
+	}
+	return fragment
+}
+
 // tokensOf splits a JSON Pointer from the fragment of a URL.
 func tokensOf(fragment string) []string {
-	if plain, err := url.PathUnescape(fragment); err == nil {
-		fragment = plain
-	}
-	tokens := strings.Split(fragment, "/")[1:]
+	tokens := strings.Split(unescaped(fragment), "/")[1:]
 	for i, token := range tokens {
 		tokens[i] = unescapeToken.Replace(token)
 	}

@@ -2,224 +2,235 @@ package schema
 
 import (
 	"fmt"
-	"net/url"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
-
-	"github.com/quorate/quorate/internal/base/english"
 )
 
-const (
-	maxFileDepth = 64
-	// maxCompileWork bounds what the library does with a file, in the units of meter.go. It cannot be interrupted, so
-	// survey estimates that beforehand.
-	maxCompileWork = 100_000_000
-)
-
-// survey walks a decoded file without knowing which objects are schemas. It finds what the library would take too long
-// for, and what it would misread.
-type survey struct {
-	work      int64
-	schemas   int               // objects and booleans that may be schemas
-	inData    int               // those that only a $ref can make schemas
-	resources map[string]string // the key of the rules of the object with each address
-	refs      map[reference]bool
-	largest   map[[2]string]int64 // the most work for a value by its name and its parent's
-	oldDraft  bool                // a $schema names a draft that has no $defs
-	tuples    bool                // items is an array, as up to draft 2019-09
-	anchors   map[string]int      // how often each $dynamicAnchor occurs
-}
-
-// reference is the text of a $ref, and the place.resource in which it is resolved.
-type reference struct {
-	text     string
-	resource int
-}
-
-// notSchemas are the keywords whose values the library does not look into.
-var notSchemas = []string{"const", "default", "examples", "example"}
-
-// mapsOfSchemas are the keywords whose fields are not keywords.
-var mapsOfSchemas = []string{
-	"properties", "patternProperties", "$defs", "definitions", "dependentSchemas", "dependencies", "dependentRequired",
-}
-
-// plainRef matches the references whose targets the library knows as schemas.
-var plainRef = regexp.MustCompile(`^[^#]*(#[^/%]*|#(/(\$defs|definitions|properties)/[^/%]+|/(all|any|one)Of/(0|[1-9]\d*)` +
-	`|/items|/additionalProperties)+)?$`)
-
-func surveyOf(doc value) (*survey, error) {
-	s := &survey{
-		resources: map[string]string{}, refs: map[reference]bool{}, largest: map[[2]string]int64{},
-		anchors: map[string]int{},
-	}
-	s.walk(doc, "", place{scope: &scope{address: &url.URL{Scheme: "quorate", Path: "/schema"}}})
-	n, resources := int64(s.schemas), int64(len(s.resources))
-	for r := range s.refs {
-		ref := r.text
-		// For a target where it expects no schema, it copies its index of the file, and checks the target.
-		if !plainRef.MatchString(ref) || s.oldDraft && strings.Contains(ref, "/$defs/") {
-			n = int64(s.schemas + s.inData)
-			s.work += 100*n + 500*resources + 2*s.workOfTarget(ref) // its subschemas lengthen the lists too
-		}
-	}
-	s.work += 6*n*n + 20*n*resources // it searches lists of both
-	if s.work > maxCompileWork {
-		return nil, fmt.Errorf("it is too complex to compile quickly, with %s; "+
-			"put what is repeated into $defs, and refer to it with $ref", english.GroupedCount(s.schemas, "subschema"))
-	}
-	return s, nil
-}
-
-func (s *survey) workOfTarget(ref string) int64 {
-	_, pointer, _ := strings.Cut(ref, "#")
-	if tokens := tokensOf(pointer); len(tokens) > 1 {
-		return s.largest[targetKey(tokens[len(tokens)-2], tokens[len(tokens)-1])]
-	} else if len(tokens) == 1 {
-		return s.largest[targetKey("", tokens[0])]
-	}
-	return 0
-}
-
-// targetKey is the same for all spellings of an index. The library compiles the target again for each.
-func targetKey(parent, name string) [2]string {
-	end := func(token string) string { return strings.TrimLeft(token[max(len(token)-60, 0):], "+-0") }
-	return [2]string{end(parent), end(name)}
-}
-
-// place is where a value is in the file.
+// place is a subschema as the file has it, before the library has seen it.
 type place struct {
-	depth, pointer int // its levels, and the length of its JSON Pointer
-	base           int // the length of the ids around it, against which the library resolves each reference
-	scope          *scope
-	resource       int    // a number for the nearest object with an id
-	parent         string // the name of the value that contains it
-	isMap          bool   // see mapsOfSchemas
-	isData         bool   // see notSchemas; only a $ref makes it a schema
-	inEnum         bool   // it is data too, but the library looks into it
-	isLiteral      bool   // it is a value of enum or of notSchemas, which must stay as it is
-	isHidden       bool   // it is under a keyword that its draft lacks
-	draft          int    // 7 for all up to that one; otherwise 0
+	keywords object // nil for true and false
+	pointer  string
+	depth    int
+	outer    *place
+	draft    int
+	id       string // as it is written; "" if it has none, or if its draft ignores it
+	isHidden bool   // the library takes it for a schema only once a reference leads there
+	work     int    // to compile it and all within it
 }
 
-func (at place) isSchema() bool { return !at.isData && !at.inEnum }
+// survey finds the subschemas of a decoded file, and charges the meter with what the library will need for them. The
+// library cannot be interrupted, so that is estimated beforehand.
+type survey struct {
+	meter    *meter
+	all      []*place // each comes before those within it
+	at       map[string]*place
+	queued   int  // the length of the library's list of subschemas, which it searches for each
+	dialects int  // the subschemas that change the draft
+	tuples   bool // items is a list, although the draft is 2020-12
+	err      error
+}
 
-// walk returns the work that the value causes if it is a schema.
-func (s *survey) walk(v value, name string, at place) (work int64) {
-	own := int64(150)
-	inner := place{depth: at.depth + 1, base: at.base, scope: at.scope, resource: at.resource, parent: name,
-		isData: at.isData, inEnum: at.inEnum, isLiteral: at.isLiteral, isHidden: at.isHidden, draft: at.draft}
-	switch v := v.(type) {
-	case bool:
-		if name != "additionalProperties" {
-			own = s.noteSchema(at)
+// layout is how the value of a keyword contains subschemas.
+type layout struct {
+	isMap bool // otherwise it is one subschema, or a list
+	since int  // the first draft in which the library looks there
+}
+
+var layouts = map[string]layout{
+	"allOf": {}, "anyOf": {}, "oneOf": {}, "not": {}, "items": {}, "additionalItems": {}, "additionalProperties": {},
+	"properties": {isMap: true}, "patternProperties": {isMap: true}, "dependencies": {isMap: true},
+	"definitions": {isMap: true}, "$defs": {isMap: true, since: 2019}, "dependentSchemas": {isMap: true, since: 2019},
+	"contains": {since: 6}, "propertyNames": {since: 6}, "if": {since: 7}, "then": {since: 7}, "else": {since: 7},
+	"unevaluatedItems": {since: 2019}, "unevaluatedProperties": {since: 2019}, "contentSchema": {since: 2019},
+	"prefixItems": {since: 2020},
+}
+
+// drafts has the addresses that $schema may have, without their scheme.
+var drafts = map[string]int{
+	"json-schema.org/draft-04/schema": 4, "json-schema.org/draft-06/schema": 6, "json-schema.org/draft-07/schema": 7,
+	"json-schema.org/draft/2019-09/schema": 2019, "json-schema.org/draft/2020-12/schema": 2020,
+	"json-schema.org/schema": 2020,
+}
+
+// within returns the place of a value in x.
+func (x *place) within(tokens ...string) *place {
+	inner := &place{pointer: x.pointer, depth: x.depth + len(tokens), outer: x, draft: x.draft, isHidden: x.isHidden}
+	for _, token := range tokens {
+		inner.pointer += "/" + escapeToken.Replace(token)
+	}
+	return inner
+}
+
+func (x *place) location() string { return shorten("#"+unescapeToken.Replace(x.pointer), 200) }
+
+// changesDraft reports whether x is a file of another draft that was pasted into this one.
+func (x *place) changesDraft() bool { return x.outer != nil && x.draft != x.outer.draft }
+
+func idKeyword(draft int) string {
+	if draft == 4 {
+		return "id"
+	}
+	return "$id"
+}
+
+// visit adds the subschema v, and those within it. It returns the one that it already has there, if any.
+func (s *survey) visit(v value, x *place) *place {
+	s.meter.charge(1500 + 3*len(x.pointer))
+	if known := s.at[x.pointer]; known != nil {
+		s.meter.charge(known.work)
+		return known
+	}
+	before := s.meter.used
+	s.all, s.at[x.pointer] = append(s.all, x), x
+	if x.keywords, _ = v.(object); x.keywords != nil || !strings.HasSuffix(x.pointer, "/additionalProperties") {
+		s.queued++
+		s.meter.charge(12_500 + 400*x.depth + 3*(20+x.depth)*len(x.pointer) + 12*s.queued + 20*s.dialects)
+	}
+	s.readDraft(x)
+	s.readTuple(x)
+	for _, keyword := range sortedKeys(x.keywords) {
+		s.keyword(x, keyword)
+	}
+	x.work = int(s.meter.used - before)
+	return x
+}
+
+// readDraft sets the place's draft and id. Below the top, $schema counts only beside an id.
+func (s *survey) readDraft(x *place) {
+	idIn := func(draft int) (id string) {
+		if draft >= 2019 || x.keywords["$ref"] == nil || x.outer == nil { // older drafts ignore what is beside $ref
+			id, _ = x.keywords[idKeyword(draft)].(string)
 		}
+		return id
+	}
+	if address, is := x.keywords["$schema"].(string); is {
+		draft := drafts[strings.TrimPrefix(strings.TrimPrefix(strings.TrimSuffix(address, "#"), "http://"), "https://")]
+		if name, _, _ := strings.Cut(idIn(draft), "#"); draft == 0 && s.err == nil {
+			s.err = fmt.Errorf("%s has the $schema %.200q, and a node loads nothing; "+
+				"it may be the address of draft 4, 6, 7, 2019-09 or 2020-12", x.location(), address)
+		} else if x.outer == nil || name != "" && !x.isHidden {
+			x.draft = draft
+		}
+	}
+	if x.id = idIn(x.draft); x.changesDraft() {
+		s.dialects++
+		s.meter.charge(20 * s.queued)
+	}
+}
+
+func (s *survey) readTuple(x *place) {
+	tuple, is := x.keywords["items"].([]value)
+	if is && len(tuple) == 0 { // no draft allows that, but TypeBox writes it
+		if x.keywords["items"] = x.keywords["additionalItems"]; x.keywords["items"] == nil {
+			delete(x.keywords, "items")
+		}
+		delete(x.keywords, "additionalItems")
+	}
+	s.tuples = s.tuples || len(tuple) > 0 && x.draft == 2020
+}
+
+func (s *survey) keyword(x *place, keyword string) {
+	v := x.keywords[keyword]
+	l, hasSchemas := layouts[keyword]
+	visit := func(v value, tokens ...string) {
+		if kindOf(v)&(kindObject|kindBoolean) == 0 {
+			s.meter.charge(workOfRule(v))
+			return
+		}
+		inner := x.within(tokens...)
+		inner.isHidden = x.isHidden || l.since > x.draft
+		s.visit(v, inner)
+	}
+	fields, isObject := v.(object)
+	list, isList := v.([]value)
+	switch _, asserts := assertions[keyword]; {
+	case l.isMap && isObject:
+		s.meter.charge(2500)
+		for _, name := range sortedKeys(fields) {
+			visit(fields[name], keyword, name)
+		}
+	case hasSchemas && isList:
+		for i, item := range list {
+			visit(item, keyword, strconv.Itoa(i))
+		}
+	case hasSchemas && !l.isMap:
+		visit(v, keyword)
+	case asserts && keyword != "const" || hasSchemas || keyword == "$vocabulary" || !isObject && !isList:
+		s.meter.charge(workOfRule(v))
+	default:
+		s.meter.charge(workOfData(v))
+	}
+}
+
+// workOfRule returns the work for a value that the library checks against the metaschema, and reads.
+func workOfRule(v value) (work int) {
+	switch v := v.(type) {
+	case nil:
 	case string:
-		own += 1000 + 40*int64(len(v))
+		work = 1000 + 40*len(v)
+	case bool:
+		work = 1500
 	case []value:
-		s.tuples = s.tuples || name == "items" && at.isSchema() &&
-			len(v) > 0 && kindOf(v[0]) != kindString // dependentRequired may have a field of that name
-		for i, item := range v {
-			inner.pointer = at.pointer + 6
-			w := s.walk(item, strconv.Itoa(i), inner)
-			// The library proves these lists unique. Its hash of arrays and objects has many collisions.
-			if k := kindOf(item); k&(kindArray|kindObject) != 0 && !isListOfSchemas(name) {
-				w *= int64(len(v))
-				own += w
+		for _, item := range v {
+			w := workOfRule(item)
+			if kindOf(item)&(kindArray|kindObject) != 0 { // it proves lists unique, and its hash of these often collides
+				w *= len(v)
 			}
-			work += w
+			work = min(work+w, maxWork)
 		}
 	case object:
-		if own = s.noteSchema(at); !at.isMap {
-			if at.isHidden && !at.isLiteral {
-				forgetNames(v)
-			} else if draft, is := v["$schema"].(string); is {
-				inner.draft = 7 * oneIf(strings.Contains(draft, "draft-0"))
-			}
-			if v["$id"] != nil || v["id"] != nil {
-				at.resource = s.schemas + s.inData
-			}
-			inner.resource = at.resource
-			if id := s.noteKeywords(v, at); id != "" && s.work <= maxCompileWork {
-				inner.base, inner.scope = inner.base+len(id), s.noteResource(v, id, at)
-			}
-			if ref, is := v["$ref"].(string); is && at.isSchema() && s.work <= maxCompileWork {
-				v["$ref"] = inner.scope.redirect(ref)
-			}
+		work = 2500
+		for _, field := range v {
+			work = min(work+workOfRule(field), maxWork)
 		}
-		imported := importedBy(v, at)
-		for _, field := range sortedKeys(v) {
-			inner.pointer = at.pointer + 1 + 3*len(field)
-			inner.isMap = !at.isMap && slices.Contains(mapsOfSchemas, field)
-			inner.isData = at.isData || !at.isMap &&
-				(slices.Contains(notSchemas, field) || strings.HasPrefix(field, "x-"))
-			inner.inEnum = at.inEnum || !at.isMap && field == "enum"
-			inner.isLiteral = at.isLiteral || inner.inEnum || !at.isMap && slices.Contains(notSchemas, field)
-			inner.isHidden = at.isHidden || !at.isMap && hidesSchemas(field, inner.draft)
-			work += s.walk(v[field], field, inner)
-		}
-		if imported != nil && !at.isHidden && inner.draft == 0 {
-			v["$ref"] = s.idOf(imported)
-		}
-	case nil:
 	default:
-		own = 2000 + workOfNumber(v)
+		work = 2000 + int(workOfNumber(v))
 	}
-	if !at.isData {
-		s.work += own
-	} else {
-		s.work += 400 // to decode and walk it
-	}
-	if kindOf(v)&(kindObject|kindBoolean) != 0 && s.work <= maxCompileWork {
-		s.work += 1500
-		for _, key := range [][2]string{targetKey(at.parent, name), targetKey("", name)} {
-			s.largest[key] = max(s.largest[key], work+own)
-		}
-	}
-	return work + own
+	return 150 + work
 }
 
-func isListOfSchemas(keyword string) bool {
-	return slices.Contains([]string{"allOf", "anyOf", "oneOf", "prefixItems", "items", "examples"}, keyword)
-}
-
-func (s *survey) noteSchema(at place) (work int64) {
-	if at.isMap {
-		return 1000
-	}
-	if at.isData {
-		s.inData++
-	} else {
-		s.schemas++
-	}
-	return int64(12_500 + 400*at.depth + (20+at.depth)*at.pointer + at.base*(100+at.base/4))
-}
-
-// noteKeywords returns the object's id.
-func (s *survey) noteKeywords(o object, at place) string {
-	for _, keyword := range []string{"$ref", "$dynamicRef", "$recursiveRef"} {
-		if ref, is := o[keyword].(string); is {
-			s.refs[reference{ref, at.resource}] = true
+// workOfData returns the work for a value that the library does not look into, such as an example.
+func workOfData(v value) int {
+	work := 400
+	switch v := v.(type) {
+	case []value:
+		for _, item := range v {
+			work += workOfData(item)
+		}
+	case object:
+		work += 1500
+		for _, field := range v {
+			work += workOfData(field)
 		}
 	}
-	if tuple, is := o["items"].([]value); is && len(tuple) == 0 && at.isSchema() {
-		// No draft allows an empty tuple, but TypeBox writes it.
-		if o["items"] = o["additionalItems"]; o["items"] == nil {
-			delete(o, "items")
+	return work
+}
+
+// target returns the subschema to which a JSON Pointer leads from x, or nil. It need not be where the drafts expect one.
+func (s *survey) target(x *place, tokens []string) *place {
+	v, known := value(x.keywords), 0
+	for i, token := range tokens {
+		if _, isList := v.([]value); isList { // an index has one spelling
+			if n, err := strconv.Atoi(token); err == nil {
+				tokens[i] = strconv.Itoa(n)
+			}
 		}
-		delete(o, "additionalItems")
+		if v = lookUp(v, tokens[i:i+1]); v == nil {
+			return nil
+		}
+		next := x.within(tokens[known : i+1]...)
+		if s.meter.charge(500 + len(next.pointer)*(1+i-known)); s.at[next.pointer] != nil {
+			x, known = s.at[next.pointer], i+1
+		}
 	}
-	if anchor, is := o["$dynamicAnchor"].(string); is {
-		s.anchors[anchor]++
+	rest := tokens[known:]
+	if len(rest) == 0 {
+		return x
+	} else if kindOf(v)&(kindObject|kindBoolean) == 0 || slices.Contains([]string{"const", "enum"}, rest[0]) {
+		return nil // the linker would change the constant
 	}
-	if draft, is := o["$schema"].(string); is && strings.Contains(draft, "draft-0") {
-		s.oldDraft = true
-	}
-	id, is := o["$id"].(string)
-	if !is && s.oldDraft {
-		id, _ = o["id"].(string)
-	}
-	return id
+	hidden := x.within(rest...)
+	hidden.isHidden = true
+	return s.visit(v, hidden)
 }

@@ -197,9 +197,9 @@ func worstFiles() map[string]func(n int) string {
 				`]},"b":{"properties":{` + numbered(`"%d":{"const":1}`, n) + `}}`)
 		},
 		"spellings of an index": func(n int) string {
-			refs := make([]string, min(n, 1000))
+			refs := make([]string, n)
 			for i := range refs {
-				refs[i] = `{"$ref":"#/$defs/b/allOf/` + strings.Repeat("0", i+1) + `"}`
+				refs[i] = `{"$ref":"#/$defs/b/allOf/` + strings.Repeat("0", i%300+1) + `"}`
 			}
 			return withDefs(`"a":{"allOf":[` + strings.Join(refs, ",") + `]},` +
 				`"b":{"allOf":[{"properties":{` + numbered(`"%d":{}`, 1000) + `}}]}`)
@@ -220,6 +220,23 @@ func worstFiles() map[string]func(n int) string {
 			return fileOf(`{"anyOf":[` + numbered(`{"const":%d,"default":0}`, n) + `]}`)
 		},
 		"ids": func(n int) string { return fileOf(`{"anyOf":[` + numbered(`{"$id":"urn:x:%d"}`, n) + `]}`) },
+		"copies": func(n int) string {
+			return fileOf(`{"anyOf":[` + repeated(`{"$id":"T","items":{"$ref":"T"}}`, n) + `]}`)
+		},
+		"dialects": func(n int) string {
+			return fileOf(`{"anyOf":[` + repeated(`{"$id":"T","$schema":"http://json-schema.org/draft-07/schema"}`, n) + `]}`)
+		},
+		"long targets": func(n int) string {
+			return withDefs(`"` + strings.Repeat("ж", 50_000) + `":{"$id":"T"},"a":{"anyOf":[` + repeated(`{"$ref":"T"}`, n) + `]}`)
+		},
+		"nested hidden targets": func(n int) string {
+			refs := make([]string, 10)
+			for i := range refs {
+				refs[i] = `{"$ref":"#/x-a` + strings.Repeat("/items", 9-i) + `"}`
+			}
+			return `{"x-a":` + strings.Repeat(`{"items":`, 10) + `{"anyOf":[` + repeated(`{}`, n) + `]}` +
+				strings.Repeat("}", 10) + `,"properties":{"E":{"anyOf":[` + strings.Join(refs, ",") + `]}}}`
+		},
 		"long ids": func(n int) string {
 			return fileOf(`{"$id":"https://example.com/` + long + `/","anyOf":[` + numbered(`{"$id":"%d"}`, n) + `]}`)
 		},
@@ -275,7 +292,7 @@ func TestFilesHaveLimits(t *testing.T) {
 	mustCompile(t, files["models"](200))
 	for name, n := range map[string]int{
 		"fields": 8000, "models": 600, "ids": 3000, "long ids": 500, "hidden definitions": 1500, "deep": 5000,
-		"spellings of an index": 30, "hidden in resources": 70,
+		"hidden in resources": 70, "long targets": 100, "dialects": 3000, "nested hidden targets": 1000,
 		"long names": 200, "examples": 30_000,
 		"collisions": 500, "repetitions": 200, "letters": 500, "folding": 50, "groups": 5000,
 	} {
