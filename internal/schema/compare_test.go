@@ -29,6 +29,7 @@ func TestCompare(t *testing.T) {
 		return fmt.Sprintf(`{"type":"object","required":["kind","in"],"properties":{"kind":{"const":%d},"in":{"const":%q}}}`,
 			kind, currency)
 	}
+	threePaid := paid(1, "EUR") + `,` + paid(1, "USD") + `,` + paid(2, "EUR")
 	retired := func(s string) string { return `{"not":{},` + s[1:] }
 	beside := func(s string) string { return `{"allOf":[{"type":"string","default":"a"}],` + s + `}` }
 	withBase := func(base string) string {
@@ -52,6 +53,9 @@ func TestCompare(t *testing.T) {
 		{`{"oneOf":[` + paid(1, "EUR") + `,` + paid(2, "USD") + `]}`,
 			`{"oneOf":[` + paid(1, "EUR") + `,` + strings.Replace(paid(2, "USD"), `"const":2`, `"enum":[1,2]`, 1) + `]}`,
 			`E: the data has alternatives of oneOf that "kind" no longer tells apart`},
+		{`{"anyOf":[` + threePaid + `]}`, `{"anyOf":[` + threePaid + `,` + paid(2, "USD") + `]}`, untellable},
+		{`{"anyOf":[` + threePaid + `]}`, `{"anyOf":[` + threePaid + `,` + paid(2, "BTC") + `]}`, untellable},
+		{`{"anyOf":[` + threePaid + `]}`, `{"anyOf":[` + threePaid + `,` + paid(1, "BTC") + `,` + paid(3, "EUR") + `]}`, ""},
 		{retired(circle), `{"anyOf":[` + retired(circle) + `,{"type":"object"}]}`, untellable},
 		{`{"anyOf":[` + retired(paid(1, "EUR")) + `,` + paid(2, "EUR") + `]}`,
 			`{"anyOf":[` + retired(paid(1, "EUR")) + `,` + paid(2, "EUR") + `,` + paid(1, "BTC") + `]}`, untellable},

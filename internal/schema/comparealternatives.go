@@ -53,18 +53,13 @@ func only(k kinds) *subschema {
 // from the others, like a new value of an enum.
 func (c *comparison) alternatives(p pair, at spot, keyword string) {
 	was, is := p.old.under(keyword), p.next.under(keyword)
-	required, kinds := setOf(p.next.Required), p.old.kinds|p.next.kinds
-	// isToldBy reports whether every value of b has something that tells it from a.
-	isToldBy := func(a, b edge, counts tagFilter) bool {
-		return c.differ(a.to, b.to, kinds, func(tag string) bool {
-			return counts(tag) && (required[tag] || c.tags.of(b.to.resolved()).required[tag])
-		})
-	}
-	isTold := func(a, b edge) bool { return isToldBy(a, b, everyTag) }
+	kinds := p.old.kinds | p.next.kinds
+	before := switches{c, p.old.discriminator, setOf(p.old.Required), kinds}
+	after := switches{c, p.next.discriminator, setOf(p.next.Required), kinds}
 	distinct := true
 	for i := 0; keyword == "oneOf" && i < len(is); i++ {
 		distinct = distinct && !slices.ContainsFunc(is[:i], func(other edge) bool {
-			return !isTold(other, is[i]) && !isTold(is[i], other)
+			return !after.tell(other, is[i], everyTag) && !after.tell(is[i], other, everyTag)
 		})
 	}
 	if was == nil || is == nil || p.exact || !distinct {
@@ -107,21 +102,19 @@ func (c *comparison) alternatives(p pair, at spot, keyword string) {
 			return
 		}
 	}
-	stored := c.shapesOf(was)
-	before := c.switchesOf(p.old, stored, kinds)
-	filters, breaks := before.filters(), len(c.breaks)
+	stored, breaks := c.shapesOf(was), len(c.breaks)
+	reader := switches{c, before.discriminator, after.required, kinds}
 	for j, next := range is {
 		if !taken[j] && slices.ContainsFunc(stored, func(old edge) bool {
-			return !(isEnum(old) && isEnum(next)) &&
-				slices.ContainsFunc(filters, func(tags tagFilter) bool { return !isToldBy(old, next, tags) })
+			return !(isEnum(old) && isEnum(next)) && reader.mistake(next, old, stored)
 		}) {
 			c.add(at, "gets an alternative of %s that readers cannot tell from an earlier one", keyword)
 		}
 	}
-	if len(c.breaks) == breaks && before.objects > 1 {
-		after := c.switchesOf(p.next, c.shapesOf(is), kinds)
-		for _, tag := range before.alone {
-			if c.meter.charge(10 * len(after.alone)); after.objects > 1 && !slices.Contains(after.alone, tag) {
+	if tags, several := before.alone(stored); len(c.breaks) == breaks && several {
+		kept, several := after.alone(c.shapesOf(is))
+		for _, tag := range tags {
+			if c.meter.charge(10 * len(kept)); several && !slices.Contains(kept, tag) {
 				c.add(at, "has alternatives of %s that %.40q no longer tells apart", keyword, tag)
 			}
 		}

@@ -2,7 +2,7 @@ package schema
 
 import (
 	"cmp"
-	"maps"
+	"slices"
 )
 
 // This file finds the tags by which readers tell the alternatives of a union apart.
@@ -32,53 +32,66 @@ func (c *comparison) shapesOf(all []edge) (shapes []edge) {
 	return shapes
 }
 
-// switches are the required tags of a union's objects that readers may look at.
+// switches are the required tags of a union, which readers may look at.
 type switches struct {
+	*comparison
 	discriminator string
-	objects       int
-	alone         []string        // each tells all objects apart; with a discriminator, only that counts
-	helps         map[string]bool // has other values in some objects than in others
+	required      map[string]bool // around the union
+	among         kinds
 }
 
-// filters returns the ways in which a new alternative must differ from the others.
-func (x switches) filters() (all []tagFilter) {
+// tell reports whether every value of b has something that tells it from a.
+func (x switches) tell(a, b edge, counts tagFilter) bool {
+	return x.differ(a.to, b.to, x.among, func(tag string) bool {
+		return counts(tag) && (x.required[tag] || x.tags.of(b.to.resolved()).required[tag])
+	})
+}
+
+func (x switches) isObject(e edge) bool { return x.kinds.of(e.to)&x.among&kindObject != 0 }
+
+// mistake reports whether a reader of the stored alternatives may take a new one for old. That is so if the tags in
+// which the two agree are enough to recognize old.
+func (x switches) mistake(next, old edge, stored []edge) bool {
 	if x.discriminator != "" {
-		return []tagFilter{onlyTag(x.discriminator)}
-	} else if x.objects < 2 || x.alone == nil {
-		return []tagFilter{func(tag string) bool { return len(x.helps) == 0 || x.helps[tag] }}
+		return !x.tell(old, next, onlyTag(x.discriminator))
+	} else if x.tell(old, next, func(string) bool { return false }) {
+		return false
+	} else if !x.tell(old, next, everyTag) {
+		return true
 	}
-	for _, name := range x.alone {
-		all = append(all, onlyTag(name))
+	agrees := func(tag string) bool { return !x.tell(old, next, onlyTag(tag)) }
+	hasRival := false
+	for _, other := range stored {
+		if x.isObject(other) && x.tell(other, old, everyTag) {
+			if hasRival = true; !x.tell(other, old, agrees) {
+				return false
+			}
+		}
 	}
-	return all
+	return hasRival
 }
 
-func (c *comparison) switchesOf(union *subschema, all []edge, among kinds) switches {
-	x := switches{discriminator: union.discriminator, helps: map[string]bool{}}
-	required, seen, distinct := setOf(union.Required), map[string]*valueSet{}, map[string]int{}
+// alone returns the tags that each tell all objects among the alternatives apart, and whether there are several objects.
+// With a discriminator, only that counts.
+func (x switches) alone(all []edge) (names []string, several bool) {
+	objects, seen, distinct := 0, map[string]*valueSet{}, map[string]int{}
 	for _, e := range all {
-		if c.kinds.of(e.to)&among&kindObject == 0 {
+		if !x.isObject(e) {
 			continue
 		}
-		x.objects++
-		tags := c.tags.of(e.to.resolved())
+		objects++
+		tags := x.tags.of(e.to.resolved())
 		for name, values := range tags.values {
-			if c.meter.charge(workPerField); !required[name] && !tags.required[name] {
+			if x.meter.charge(workPerField); !x.required[name] && !tags.required[name] {
 				continue
 			}
-			if seen[name] != nil && !maps.Equal(seen[name].keys, values.keys) {
-				x.helps[name] = true
-			}
 			seen[name] = cmp.Or(seen[name], new(valueSet))
-			distinct[name] += oneIf(!c.overlap(values, seen[name]))
-			c.meter.charge(workPerValue * len(values.list))
+			distinct[name] += oneIf(!x.overlap(values, seen[name]))
+			x.meter.charge(workPerValue * len(values.list))
 			seen[name].add(values.list...)
 		}
 	}
-	for _, name := range sortedKeys(distinct) {
-		if distinct[name] == x.objects && cmp.Or(x.discriminator, name) == name {
-			x.alone = append(x.alone, name)
-		}
-	}
-	return x
+	return slices.DeleteFunc(sortedKeys(distinct), func(name string) bool {
+		return distinct[name] < objects || cmp.Or(x.discriminator, name) != name
+	}), objects > 1
 }
