@@ -11,16 +11,20 @@ import (
 	"github.com/santhosh-tekuri/jsonschema/v6"
 )
 
+func (d dice) address() string {
+	return pick(d, "", "", "../", "x/", "/y/", "https://example.com/") + d.name()
+}
+
 // resource draws a subschema with ids and anchors. It adds the pointer of each reference to refs.
 func (d dice) resource(pointer string, depth int, refs *[]string) object {
 	s := object{}
 	if d.IntN(3) == 0 {
-		s["$id"] = pick(d, "", "", "../", "x/", "/y/", "https://example.com/") + d.name() + pick(d, "", "", ".json", "#")
+		s["$id"] = d.address() + pick(d, "", "", ".json", "#")
 	}
 	if d.IntN(4) == 0 {
 		s["$anchor"] = d.name()
 	}
-	address := pick(d, "", "", pick(d, "", "", "../", "x/", "/y/", "https://example.com/")+d.name())
+	address := pick(d, "", "", d.address())
 	s["items"] = object{"$ref": address + pick(d, "", "#", "#"+d.name(), "#/$defs/"+d.name(), "#/$defs/a/$defs/%62")}
 	*refs = append(*refs, pointer+"/items")
 	defs := object{}

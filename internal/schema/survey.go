@@ -174,7 +174,8 @@ func workOfRule(v value) (work int) {
 	case []value:
 		for _, item := range v {
 			w := workOfRule(item)
-			if kindOf(item)&(kindArray|kindObject) != 0 { // it proves lists unique, and its hash of these often collides
+			// It proves lists unique, and its hash of arrays and objects has many collisions.
+			if kindOf(item)&(kindArray|kindObject) != 0 {
 				w *= len(v)
 			}
 			work = min(work+w, maxWork)
@@ -207,7 +208,7 @@ func workOfData(v value) int {
 	return work
 }
 
-// target returns the subschema to which a JSON Pointer leads from x, or nil. It need not be where the drafts expect one.
+// target returns the subschema to which a JSON Pointer leads from x, or nil. It may be under an unknown keyword.
 func (s *survey) target(x *place, tokens []string) *place {
 	v, known := value(x.keywords), 0
 	for i, token := range tokens {

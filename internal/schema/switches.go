@@ -71,7 +71,7 @@ func (x switches) mistake(next, old edge, stored []edge) bool {
 	return hasRival
 }
 
-// alone returns the tags that each tell all objects among the alternatives apart, and whether there are several objects.
+// alone returns the tags that each tell all objects among the alternatives apart, and whether there are several.
 // With a discriminator, only that counts.
 func (x switches) alone(all []edge) (names []string, several bool) {
 	objects, seen, distinct := 0, map[string]*valueSet{}, map[string]int{}
