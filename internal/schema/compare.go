@@ -31,6 +31,7 @@ func compareWithin(work int64, run func(*comparison)) (c *comparison, finished b
 	c = &comparison{
 		meter: &meter{used: maxWork - work, next: maxWork}, kinds: admittedKinds(),
 		defaults: map[*subschema]*valueSet{}, done: map[compared]bool{}, outlines: outlines{},
+		shapes: map[*subschema][]edge{},
 	}
 	c.tags = summary[tagSet]{own: ownTags, both: c.addTags, either: c.commonTags}
 	return c, withinWork(func() { run(c) })
@@ -78,6 +79,7 @@ type comparison struct {
 	tags     summary[tagSet]
 	defaults map[*subschema]*valueSet
 	outlines outlines
+	shapes   map[*subschema][]edge
 	done     map[compared]bool
 	order    []compared // of done
 	breaks   []string
@@ -137,8 +139,11 @@ func (c *comparison) value(p pair, at spot) {
 func (c *comparison) assumptions(p pair, at spot) {
 	was, is := c.defaultsOf(p.old), c.defaultsOf(p.next)
 	if c.meter.charge(workPerField * len(was.list)); !maps.Equal(was.keys, is.keys) && !p.old.isVoid() {
-		c.add(at, "changes its default, which readers assume for stored events, from %s to %s",
-			cmp.Or(was.String(), "none"), cmp.Or(is.String(), "none"))
+		how := ""
+		if from, to := cmp.Or(was.String(), "none"), cmp.Or(is.String(), "none"); from != to { // both are shortened
+			how = ", from " + from + " to " + to
+		}
+		c.add(at, "changes its default, which readers assume for stored events%s", how)
 	}
 }
 
@@ -185,7 +190,7 @@ func (c *comparison) part(p pair, at spot) {
 	}
 	if !p.exact && at.depth > 0 {
 		// Only one side gets parts. If each became a part of itself, the same pair would come again.
-		if whole := c.withPartsOf(withNullApart(p.old, p.next), p.next); whole != p.old {
+		if whole := c.withPartsOf(withTypesApart(p.old, p.next), p.next); whole != p.old {
 			p.old = whole
 		} else {
 			p.next = c.withPartsOf(p.next, p.old)

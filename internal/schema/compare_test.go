@@ -22,6 +22,7 @@ func TestCompare(t *testing.T) {
 		newDefault = "E: the data changes its default, which readers assume for stored events, from "
 		blurred    = "E: the data has alternatives of anyOf that readers cannot tell apart, and one of them changes"
 		untellable = "E: the data gets an alternative of anyOf that readers cannot tell from an earlier one"
+		orNull     = `{"anyOf":[{"type":"null"},`
 		byKind     = `{"discriminator":{"propertyName":"kind"},"oneOf":[`
 	)
 	untold := func(tag string) string { return `{"type":"object","properties":{"kind":{"const":"` + tag + `"}}}` }
@@ -30,6 +31,10 @@ func TestCompare(t *testing.T) {
 			kind, currency)
 	}
 	threePaid := paid(1, "EUR") + `,` + paid(1, "USD") + `,` + paid(2, "EUR")
+	twoKinds := paid(1, "EUR") + `,` + paid(2, "EUR")
+	byCurrency := `{"discriminator":"in","oneOf":[` + paid(1, "EUR") + `,` + paid(1, "USD") + `]}`
+	wrapped := `{"type":"object","allOf":[` + a + `,{"type":"object","oneOf":[` + twoKinds + `]}]}`
+	optional := strings.ReplaceAll(twoKinds, `"required":["kind","in"],`, "")
 	retired := func(s string) string { return `{"not":{},` + s[1:] }
 	beside := func(s string) string { return `{"allOf":[{"type":"string","default":"a"}],` + s + `}` }
 	withBase := func(base string) string {
@@ -69,7 +74,24 @@ func TestCompare(t *testing.T) {
 			"E: the data gets an alternative of oneOf that readers cannot tell from an earlier one"},
 		{`{"oneOf":[` + paid(1, "EUR") + `,` + paid(1, "USD") + `,` + circle + `]}`,
 			`{"oneOf":[` + paid(1, "EUR") + `,` + paid(1, "USD") + `,` + circle + `,` + paid(1, "BTC") + `]}`, ""},
-		{paid(1, "EUR"), `{"oneOf":[` + paid(1, "EUR") + `,` + paid(2, "EUR") + `]}`, ""},
+		{paid(1, "EUR"), `{"oneOf":[` + paid(1, "EUR") + `,` + paid(2, "USD") + `]}`, ""},
+		{paid(1, "EUR"), `{"anyOf":[` + twoKinds + `]}`, untellable},
+		{paid(1, "EUR"), byKind + twoKinds + `]}`, ""},
+		{byKind + twoKinds + `]}`, byKind + byCurrency + `,` + paid(2, "EUR") + `]}`,
+			`E: the data has alternatives of oneOf that "kind" no longer tells apart`},
+		{byKind + byCurrency + `,` + paid(2, "EUR") + `]}`,
+			byKind + strings.Replace(byCurrency, "[", "["+paid(1, "BTC")+",", 1) + `,` + paid(2, "EUR") + `]}`, ""},
+		{orNull + byKind + twoKinds + `]}]}`, orNull + byKind + twoKinds + `]},` + paid(1, "USD") + `]}`, untellable},
+		{orNull + byKind + twoKinds + `]}]}`, orNull + byKind + twoKinds + `]},` + paid(3, "EUR") + `]}`, ""},
+		{orNull + wrapped + `]}`, orNull + wrapped + `,` + paid(1, "USD") + `]}`, untellable},
+		{orNull + wrapped + `]}`, orNull + wrapped + `,` + paid(3, "EUR") + `]}`, ""},
+		{`{"anyOf":[` + optional + `]}`, `{"anyOf":[` + optional + `,` + paid(1, "USD") + `]}`, untellable},
+		{`{"type":["string","boolean"],"minLength":1}`, `{"oneOf":[{"type":"boolean"},{"type":"string","minLength":1}]}`, ""},
+		{`{"type":["string","number","null"]}`, `{"anyOf":[{"type":["string","number"]},{"type":"null"}]}`, ""},
+		{`{"type":["string","number"]}`, `{"anyOf":[{"type":"string"},{"type":"number","minimum":0}]}`,
+			"E: the data gets a stricter minimum"},
+		{`{"default":"` + strings.Repeat("a", 99) + `"}`, `{"default":"` + strings.Repeat("a", 100) + `"}`,
+			strings.TrimSuffix(newDefault, ", from ")},
 		{`{"additionalProperties":false,"allOf":[{"additionalProperties":{"minLength":1}}],` + a[1:],
 			`{"additionalProperties":false,"allOf":[{"additionalProperties":{"minLength":1}}],` + ab[1:], ""},
 		{`{"required":["n"]}`, `{"required":["n"],"properties":{"n":{"description":"A name."}}}`, ""},

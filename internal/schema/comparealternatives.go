@@ -30,17 +30,26 @@ func (c *comparison) asAlternative(s, other *subschema) *subschema {
 	}
 }
 
-// withNullApart turns a list of types with null into a union, if the other subschema is one.
-func withNullApart(s, other *subschema) *subschema {
+// withTypesApart turns a list of types into a union, if the other subschema is one.
+func withTypesApart(s, other *subschema) *subschema {
 	keyword := unionKeyword(other)
-	if keyword == "" || s.Types == nil || s.kinds&kindNull == 0 || s.kinds == kindNull || s.values != nil ||
-		slices.ContainsFunc(s.edges, edge.inPlace) {
+	if keyword == "" || s.Types == nil || s.values != nil || slices.ContainsFunc(s.edges, edge.inPlace) {
 		return s
 	}
-	rest, null := new(*s), only(kindNull)
-	rest.kinds, rest.declared = s.kinds&^kindNull, s.declared&^kindNull
 	union := only(anyKind)
-	union.asserts, union.edges = other.asserts, []edge{{keyword: keyword, to: rest}, {keyword: keyword, to: null}}
+	union.asserts = other.asserts
+	for _, k := range []kinds{kindString, kindNumber, kindBoolean, kindObject, kindArray, kindNull} {
+		one := new(*s)
+		if one.kinds, one.declared = s.kinds&k, s.declared&k; one.kinds == 0 {
+			continue
+		} else if k == kindNull || k == kindBoolean { // no keyword applies to these
+			one = only(k)
+		}
+		union.edges = append(union.edges, edge{keyword: keyword, to: one})
+	}
+	if len(union.edges) < 2 {
+		return s
+	}
 	return union
 }
 
@@ -106,16 +115,19 @@ func (c *comparison) alternatives(p pair, at spot, keyword string) {
 	reader := switches{c, before.discriminator, after.required, kinds}
 	for j, next := range is {
 		if !taken[j] && slices.ContainsFunc(stored, func(old edge) bool {
-			return !(isEnum(old) && isEnum(next)) && reader.mistake(next, old, stored)
+			return !(isEnum(old) && isEnum(next)) && reader.mistake(next, old, stored, after.discriminator)
 		}) {
 			c.add(at, "gets an alternative of %s that readers cannot tell from an earlier one", keyword)
 		}
 	}
-	if tags, several := before.alone(stored); len(c.breaks) == breaks && several {
-		kept, several := after.alone(c.shapesOf(is))
-		for _, tag := range tags {
-			if c.meter.charge(10 * len(kept)); several && !slices.Contains(kept, tag) {
-				c.add(at, "has alternatives of %s that %.40q no longer tells apart", keyword, tag)
+	// One tag may tell the alternatives apart, and another those of a union within.
+	for _, level := range [][2][]edge{{stored, c.shapesOf(is)}, {was, is}} {
+		if tags, several := before.alone(level[0]); len(c.breaks) == breaks && several {
+			kept, several := after.alone(level[1])
+			for _, tag := range tags {
+				if c.meter.charge(10 * len(kept)); several && !slices.Contains(kept, tag) {
+					c.add(at, "has alternatives of %s that %.40q no longer tells apart", keyword, tag)
+				}
 			}
 		}
 	}

@@ -108,6 +108,9 @@ func TestWarningsOfRulesThatValuesAvoid(t *testing.T) {
 		{field(`{"type":"object","oneOf":[` + closed + `,` + more + `]}`), ""},
 		{pasted(`{"type":"integer"}`), "refers to #/$defs/a, and not to the different #/properties/E/$defs/a"},
 		{pasted(`{"type":"string"}`), ""},
+		{strings.NewReplacer(`{"type":"string"}`, `{"not":{"const":1}}`, "$defs/a", "$defs/a/not").
+			Replace(pasted(`{"not":{"const":2}}`)), "and not to the different #/properties/E/$defs/a/not"},
+		{field(`{"allOf":[` + repeated(`{"uiHint":1}`, 30) + `,{"requierd":[]}]}`), "did you mean required?"},
 		{`{"required":["E","F"],"properties":{"E":{}}}`, `requires "F", which is not among the event types`},
 		{field(more), `a has no "type": "object", so any value of another type fits`},
 		{fileOf(`{"allOf":[` + more + `]}`), "and so does an event without data"},

@@ -97,8 +97,11 @@ func (l *linker) resolveAll(doc object) {
 func (l *linker) define(x *place) {
 	id, anchor, _ := strings.Cut(x.id, "#")
 	if id != "" {
-		l.addresses[x] = l.addressOf(x, id)
-		l.add(name{text: l.addresses[x].String()}, x)
+		// Up to draft 7, an anchor may repeat the address of its resource.
+		if address := l.addressOf(x, id); anchor == "" || x.outer == nil || *address != *l.addresses[l.resourceOf(x)] {
+			l.addresses[x] = address
+			l.add(name{text: address.String()}, x)
+		}
 	}
 	plain, _ := x.keywords["$anchor"].(string)
 	dynamic, _ := x.keywords["$dynamicAnchor"].(string)
@@ -191,25 +194,28 @@ func (l *linker) resolve(x *place, keyword, ref string) (to *place, err error) {
 	return nil, errors.New("where the file has no schema")
 }
 
-// nearest returns the subschema with the name, or nil. Of several copies it takes the one that is closest to x, so that
-// a recursive type refers to itself, and keeps its own annotations.
+// nearest returns the subschema with the name, or nil. Of several copies it takes the one that is closest to x. So a
+// recursive type refers to itself, even if another one with its id has other rules.
 func (l *linker) nearest(x *place, n name) (*place, error) {
 	d := l.names[n]
 	if d == nil {
 		return nil, nil
 	}
-	if !d.compared && len(d.all) > 1 {
+	for d.first[x] == nil {
+		x = x.outer
+	}
+	if d.first[x] == x || len(d.all) == 1 {
+		return d.first[x], nil
+	}
+	if !d.compared {
 		first := l.rulesOf(d.all[0])
 		if i := slices.IndexFunc(d.all[1:], func(other *place) bool { return l.rulesOf(other) != first }); i >= 0 {
 			d.odd = d.all[1+i]
 		}
 	}
 	if d.compared = true; d.odd != nil {
-		return nil, fmt.Errorf("which is the name of both %s and %s, whose rules differ; rename one",
+		return nil, fmt.Errorf("which is the name of both %s and %s, and they differ; rename one",
 			d.all[0].location(), d.odd.location())
-	}
-	for d.first[x] == nil {
-		x = x.outer
 	}
 	return d.first[x], nil
 }

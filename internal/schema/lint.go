@@ -51,12 +51,16 @@ var needs = map[string]string{"then": "if", "else": "if", "minContains": "contai
 
 var knownKeywords = append(sortedKeys(assertions), annotations...)
 
-const maxWarnings = 20
+const (
+	maxWarnings = 20
+	maxRepeats  = 3 // of one unknown keyword, which a tool may write everywhere
+)
 
 // lint collects what a file has that its author may expect to have an effect.
 type lint struct {
 	list      []string
 	more      int
+	unknown   map[string]int    // the warnings of each unknown keyword
 	formats   []string          // those of strings that nothing checks
 	widths    []string          // the formats of integers that lack a bound
 	keys      map[string]string // of definitions, by their pointers
@@ -83,17 +87,18 @@ func (l *lint) keywords(s *subschema, raw object) (asserts []string) {
 		case slices.Contains(annotations, keyword), strings.HasPrefix(keyword, "x-"):
 		case keyword == "nullable":
 			l.add(s, `has nullable, which JSON Schema ignores; add "null" to its type`)
-		case !isAssertion && len(l.list) == maxWarnings:
+		case !isAssertion && (len(l.list) == maxWarnings || l.unknown[keyword] == maxRepeats):
 			l.more++
 		case !isAssertion:
+			put(&l.unknown, keyword, l.unknown[keyword]+1)
 			keyword = shorten(keyword, 40)
 			l.add(s, "has the unknown keyword %q, which is ignored%s", keyword,
 				shell.DidYouMean(keyword, knownKeywords))
 		case s.DraftVersion < 2019 && s.Ref != nil && keyword != "$ref":
 			l.add(s, "has %s beside $ref, where draft %d ignores it; put the two into allOf", keyword, s.DraftVersion)
 		case s.DraftVersion < since:
-			l.add(s, "has %s, which its draft ignores; set $schema to draft 2020-12, with prefixItems for tuples",
-				keyword)
+			l.add(s, "has %s, which its draft ignores; set $schema at the top of the file to draft 2020-12, "+
+				"with prefixItems for tuples", keyword)
 		case keyword == "additionalItems" && !isTuple:
 			l.add(s, "has additionalItems, which is ignored unless items is a list")
 		case needs[keyword] != "" && raw[needs[keyword]] == nil:

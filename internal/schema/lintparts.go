@@ -13,10 +13,10 @@ func (l *lint) shadowed(s *subschema, ref string, doc value) {
 	fragment, isLocal := strings.CutPrefix(ref, "#/")
 	_, own, _ := strings.Cut(s.Location, "#")
 	name, around := tokensOf("/"+fragment), tokensOf(own)
-	if !isLocal || len(name) != 2 || name[0] != "$defs" && name[0] != "definitions" {
+	if !isLocal || len(name) < 2 || name[0] != "$defs" && name[0] != "definitions" {
 		return
 	}
-	if l.work += int64(2 * workPerField * len(around)); l.work > maxCompareWork/10 {
+	if l.work += int64(len(name) * workPerField * len(around)); l.work > maxCompareWork/10 {
 		l.isPartial = true
 		return
 	}

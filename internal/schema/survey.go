@@ -1,6 +1,7 @@
 package schema
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strconv"
@@ -98,22 +99,28 @@ func (s *survey) visit(v value, x *place) *place {
 
 // readDraft sets the place's draft and id. Below the top, $schema counts only beside an id.
 func (s *survey) readDraft(x *place) {
-	idIn := func(draft int) (id string) {
-		if draft >= 2019 || x.keywords["$ref"] == nil || x.outer == nil { // older drafts ignore what is beside $ref
-			id, _ = x.keywords[idKeyword(draft)].(string)
-		}
+	idIn := func(draft int) string {
+		id, _ := x.keywords[idKeyword(draft)].(string)
 		return id
 	}
-	if address, is := x.keywords["$schema"].(string); is {
-		draft := drafts[strings.TrimPrefix(strings.TrimPrefix(strings.TrimSuffix(address, "#"), "http://"), "https://")]
-		if name, _, _ := strings.Cut(idIn(draft), "#"); draft == 0 && s.err == nil {
-			s.err = fmt.Errorf("%s has the $schema %.200q, and a node loads nothing; "+
-				"it may be the address of draft 4, 6, 7, 2019-09 or 2020-12", x.location(), address)
-		} else if x.outer == nil || name != "" && !x.isHidden {
+	// Older drafts ignore what is beside $ref. But the top of a file, pasted or not, needs its id for its definitions.
+	isIgnoredIn := func(draft int) bool { return draft < 2019 && x.keywords["$ref"] != nil }
+	address, isFile := x.keywords["$schema"].(string)
+	if isFile {
+		address, _, _ = strings.Cut(address, "#")
+		x.keywords["$schema"] = address
+		draft := drafts[strings.TrimPrefix(strings.TrimPrefix(address, "http://"), "https://")]
+		if name, _, _ := strings.Cut(idIn(draft), "#"); draft == 0 {
+			s.err = cmp.Or(s.err, fmt.Errorf("%s has the $schema %.200q, and a node loads nothing; "+
+				"it may be the address of draft 4, 6, 7, 2019-09 or 2020-12", x.location(), address))
+		} else if x.outer == nil || name != "" && !x.isHidden && !isIgnoredIn(draft) {
 			x.draft = draft
 		}
 	}
-	if x.id = idIn(x.draft); x.changesDraft() {
+	if isFile || !isIgnoredIn(x.draft) {
+		x.id = idIn(x.draft)
+	}
+	if x.changesDraft() {
 		s.dialects++
 		s.meter.charge(20 * s.queued)
 	}
