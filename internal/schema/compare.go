@@ -31,7 +31,7 @@ func compareWithin(work int64, run func(*comparison)) (c *comparison, finished b
 	c = &comparison{
 		meter: &meter{used: maxWork - work, next: maxWork}, kinds: admittedKinds(),
 		defaults: map[*subschema]*valueSet{}, done: map[compared]bool{}, outlines: outlines{},
-		shapes: map[*subschema][]edge{},
+		shapes: map[*subschema][]shape{},
 	}
 	c.tags = summary[tagSet]{own: ownTags, both: c.addTags, either: c.commonTags}
 	return c, withinWork(func() { run(c) })
@@ -79,7 +79,7 @@ type comparison struct {
 	tags     summary[tagSet]
 	defaults map[*subschema]*valueSet
 	outlines outlines
-	shapes   map[*subschema][]edge
+	shapes   map[*subschema][]shape
 	done     map[compared]bool
 	order    []compared // of done
 	breaks   []string

@@ -22,6 +22,7 @@ func TestCompare(t *testing.T) {
 		newDefault = "E: the data changes its default, which readers assume for stored events, from "
 		blurred    = "E: the data has alternatives of anyOf that readers cannot tell apart, and one of them changes"
 		untellable = "E: the data gets an alternative of anyOf that readers cannot tell from an earlier one"
+		mistaken   = "E: the data changes an alternative of oneOf, so that readers may take it for another"
 		orNull     = `{"anyOf":[{"type":"null"},`
 		byKind     = `{"discriminator":{"propertyName":"kind"},"oneOf":[`
 	)
@@ -35,6 +36,7 @@ func TestCompare(t *testing.T) {
 	byCurrency := `{"discriminator":"in","oneOf":[` + paid(1, "EUR") + `,` + paid(1, "USD") + `]}`
 	wrapped := `{"type":"object","allOf":[` + a + `,{"type":"object","oneOf":[` + twoKinds + `]}]}`
 	optional := strings.ReplaceAll(twoKinds, `"required":["kind","in"],`, "")
+	const untagged = `{"type":"object","required":["a"]},{"type":"object","required":["b"]}`
 	retired := func(s string) string { return `{"not":{},` + s[1:] }
 	beside := func(s string) string { return `{"allOf":[{"type":"string","default":"a"}],` + s + `}` }
 	withBase := func(base string) string {
@@ -57,7 +59,7 @@ func TestCompare(t *testing.T) {
 			"E: the data is no longer a map, which may have a field's name in another case"},
 		{`{"oneOf":[` + paid(1, "EUR") + `,` + paid(2, "USD") + `]}`,
 			`{"oneOf":[` + paid(1, "EUR") + `,` + strings.Replace(paid(2, "USD"), `"const":2`, `"enum":[1,2]`, 1) + `]}`,
-			`E: the data has alternatives of oneOf that "kind" no longer tells apart`},
+			mistaken},
 		{`{"anyOf":[` + threePaid + `]}`, `{"anyOf":[` + threePaid + `,` + paid(2, "USD") + `]}`, untellable},
 		{`{"anyOf":[` + threePaid + `]}`, `{"anyOf":[` + threePaid + `,` + paid(2, "BTC") + `]}`, untellable},
 		{`{"anyOf":[` + threePaid + `]}`, `{"anyOf":[` + threePaid + `,` + paid(1, "BTC") + `,` + paid(3, "EUR") + `]}`, ""},
@@ -78,7 +80,7 @@ func TestCompare(t *testing.T) {
 		{paid(1, "EUR"), `{"anyOf":[` + twoKinds + `]}`, untellable},
 		{paid(1, "EUR"), byKind + twoKinds + `]}`, ""},
 		{byKind + twoKinds + `]}`, byKind + byCurrency + `,` + paid(2, "EUR") + `]}`,
-			`E: the data has alternatives of oneOf that "kind" no longer tells apart`},
+			mistaken},
 		{byKind + byCurrency + `,` + paid(2, "EUR") + `]}`,
 			byKind + strings.Replace(byCurrency, "[", "["+paid(1, "BTC")+",", 1) + `,` + paid(2, "EUR") + `]}`, ""},
 		{orNull + byKind + twoKinds + `]}]}`, orNull + byKind + twoKinds + `]},` + paid(1, "USD") + `]}`, untellable},
@@ -86,6 +88,19 @@ func TestCompare(t *testing.T) {
 		{orNull + wrapped + `]}`, orNull + wrapped + `,` + paid(1, "USD") + `]}`, untellable},
 		{orNull + wrapped + `]}`, orNull + wrapped + `,` + paid(3, "EUR") + `]}`, ""},
 		{`{"anyOf":[` + optional + `]}`, `{"anyOf":[` + optional + `,` + paid(1, "USD") + `]}`, untellable},
+		{byKind + byCurrency + `,` + paid(2, "EUR") + `]}`,
+			byKind + byCurrency + `,` + strings.ReplaceAll(byCurrency, "1", "2") + `]}`, mistaken},
+		{orNull + byKind + paid(1, "EUR") + `,` + paid(2, "USD") + `]}]}`,
+			orNull + byKind + paid(1, "EUR") + `,` + paid(2, "USD") + `,` + paid(3, "EUR") + `]}]}`, ""},
+		{orNull + paid(1, "EUR") + `]}`, orNull + byKind + twoKinds + `]}]}`, ""},
+		{byKind + `{"allOf":[` + circle + `,{"not":{}}]},` + square + `]}`,
+			byKind + `{"allOf":[` + circle + `,{"not":{}}]},` + square + `,` + circle + `]}`,
+			strings.Replace(untellable, "anyOf", "oneOf", 1)},
+		{`{"oneOf":[` + retired(paid(2, "USD")) + `,` + threePaid + `]}`, `{"oneOf":[` + retired(paid(2, "USD")) + `,` +
+			strings.Replace(threePaid, `2},"in":{"const":"EUR"`, `2},"in":{"enum":["EUR","USD"]`, 1) + `]}`, mistaken},
+		{`{"oneOf":[{"enum":["a"]},` + untagged + `]}`, `{"oneOf":[` + untagged + `,{"enum":["a","b"]},{"const":"c"}]}`, ""},
+		{`{"oneOf":[{"enum":["a"]},` + untagged + `]}`, `{"oneOf":[{"enum":["a"]},` + untagged + `,` + circle + `]}`,
+			"E: the data has a change under oneOf"},
 		{`{"type":["string","boolean"],"minLength":1}`, `{"oneOf":[{"type":"boolean"},{"type":"string","minLength":1}]}`, ""},
 		{`{"type":["string","number","null"]}`, `{"anyOf":[{"type":["string","number"]},{"type":"null"}]}`, ""},
 		{`{"type":["string","number"]}`, `{"anyOf":[{"type":"string"},{"type":"number","minimum":0}]}`,
@@ -186,7 +201,8 @@ func TestCompare(t *testing.T) {
 		{`{"anyOf":[` + circle + `,{"type":"null"}]}`, `{"anyOf":[{"type":"null"},` + square + `,` + circle + `]}`, ""},
 		{`{"oneOf":[` + circle + `,` + square + `]}`, `{"oneOf":[` + circle + `,` + squareR + `]}`, ""},
 		{`{"oneOf":[` + circle + `,` + squareR + `]}`, `{"oneOf":[` + square + `,` + circle + `]}`, "E: /r is removed"},
-		{`{"oneOf":[` + circle + `,` + square + `]}`, `{"oneOf":[` + circle + `,` + circle + `]}`, "E: the data has a change under oneOf"},
+		{`{"oneOf":[` + circle + `,` + square + `]}`, `{"oneOf":[` + circle + `,` + circle + `]}`,
+			"E: the data loses an alternative of oneOf; E: the data has a change under oneOf"},
 		{`{"oneOf":[{"maximum":1},{"minimum":2}]}`, `{"oneOf":[{"maximum":2},{"minimum":2}]}`, "E: the data has a change under oneOf"},
 		{`{"anyOf":[` + circle + `,` + square + `]}`, `{"anyOf":[` + circle + `,` + square + `,{"type":"object"}]}`,
 			"E: the data gets an alternative of anyOf that readers cannot tell from an earlier one"},

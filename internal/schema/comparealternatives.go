@@ -1,7 +1,6 @@
 package schema
 
 import (
-	"maps"
 	"slices"
 
 	"github.com/santhosh-tekuri/jsonschema/v6"
@@ -58,153 +57,130 @@ func only(k kinds) *subschema {
 	return &subschema{Schema: &jsonschema.Schema{}, asserts: []string{"type"}, kinds: k, declared: k}
 }
 
+// unionChange is the change of one anyOf or oneOf.
+type unionChange struct {
+	reader
+	keyword    string
+	at         spot
+	was, is    []edge
+	successors []int // in is, for each of was; -1 for none
+}
+
 // alternatives finds a successor for each old alternative, in any order. A new one is allowed if readers can tell it
 // from the others, like a new value of an enum.
 func (c *comparison) alternatives(p pair, at spot, keyword string) {
 	was, is := p.old.under(keyword), p.next.under(keyword)
-	kinds := p.old.kinds | p.next.kinds
-	before := switches{c, p.old.discriminator, setOf(p.old.Required), kinds}
-	after := switches{c, p.next.discriminator, setOf(p.next.Required), kinds}
-	distinct := true
-	for i := 0; keyword == "oneOf" && i < len(is); i++ {
-		distinct = distinct && !slices.ContainsFunc(is[:i], func(other edge) bool {
-			return !after.tell(other, is[i], everyTag) && !after.tell(is[i], other, everyTag)
-		})
-	}
-	if was == nil || is == nil || p.exact || !distinct {
+	if was == nil || is == nil || p.exact {
 		c.lists(p, at, true, keyword)
 		return
 	}
-	// What has never been allowed may go. What is retired must stay.
-	was = slices.DeleteFunc(was, func(e edge) bool { return e.to.isVoid() })
-	isRetired := func(e edge) bool { return c.kinds.of(e.to) == 0 }
-	taken, successors := make([]bool, len(is)), make([]int, len(was))
-	for i, old := range was {
-		at := at
-		at.retired = at.retired || isRetired(old)
+	u := &unionChange{
+		reader:  reader{comparison: c, required: setOf(p.next.Required), among: p.old.kinds | p.next.kinds},
+		keyword: keyword, at: at, is: is,
+		// What has never been allowed may go. What is retired must stay.
+		was: slices.DeleteFunc(was, func(e edge) bool { return e.to.isVoid() }),
+	}
+	breaks := len(c.breaks)
+	if u.findSuccessors(); len(c.breaks) == breaks && u.keepsOverlaps() {
+		u.keepsReaders(p.old.discriminator, p.next.discriminator)
+	}
+}
+
+func (u *unionChange) isRetired(e edge) bool { return u.kinds.of(e.to) == 0 }
+
+// contested returns which alternatives of a oneOf may fit the same value as another, which then fits neither.
+func (u *unionChange) contested() []bool {
+	contested := make([]bool, len(u.is))
+	for i := 0; u.keyword == "oneOf" && i < len(u.is); i++ {
+		for j, other := range u.is[:i] {
+			if u.meter.charge(2); !(contested[i] && contested[j]) &&
+				!u.tells(other.to, u.is[i].to, everyTag) && !u.tells(u.is[i].to, other.to, everyTag) {
+				contested[i], contested[j] = true, true
+			}
+		}
+	}
+	return contested
+}
+
+// findSuccessors reports the old alternatives that have none. A contested alternative must be an old one, unchanged.
+func (u *unionChange) findSuccessors() {
+	contested, kept := u.contested(), make([]bool, len(u.is))
+	for i, old := range u.was {
+		at := u.at
+		at.retired = at.retired || u.isRetired(old)
 		found, likely := false, -1
-		for n := 0; n < len(is) && !found; n++ {
-			if j := (i + n) % len(is); isRetired(old) && isRetired(is[j]) ||
-				!c.differ(old.to, is[j].to, anyKind, everyTag) {
-				if found = c.try(c.part, pair{old: old.to, next: is[j].to}, at); found || likely < 0 {
+		for n := 0; n < len(u.is) && !found; n++ {
+			if j := (i + n) % len(u.is); u.isRetired(old) && u.isRetired(u.is[j]) ||
+				!u.differ(old.to, u.is[j].to, anyKind, everyTag) {
+				if found = u.try(u.part, pair{old.to, u.is[j].to, contested[j]}, at); found || likely < 0 {
 					likely = j
 				}
 			}
 		}
-		if successors[i] = likely; likely < 0 {
-			c.add(at, "loses an alternative of %s", keyword)
-		} else if taken[likely] = true; !found {
-			c.part(pair{old: old.to, next: is[likely].to}, at) // it gives the reasons
+		switch u.successors = append(u.successors, likely); {
+		case likely < 0:
+			u.add(at, "loses an alternative of %s", u.keyword)
+		case found:
+			kept[likely] = true
+		case contested[likely]:
+			u.add(u.at, "has a change under oneOf")
+			return
+		default:
+			u.part(pair{old: old.to, next: u.is[likely].to}, at) // it gives the reasons
 		}
 	}
-	isEnum := func(e edge) bool { return e.to.resolved().values != nil }
-	areBlurred := func(a, b edge) bool { return !(isEnum(a) && isEnum(b)) && !c.differ(a.to, b.to, kinds, everyTag) }
-	for i, j := range successors { // one that overlaps another must not grow, or it would admit what that refuses
-		overlaps := false
-		c.meter.charge(20 * len(successors))
-		for other, k := range successors {
-			overlaps = overlaps || j >= 0 && k >= 0 && other != i && (k != j && areBlurred(is[k], is[j]) ||
-				k == j && areBlurred(was[other], was[i]))
-		}
-		if overlaps && !c.try(c.part, pair{was[i].to, is[j].to, true}, at) {
-			c.add(at, "has alternatives of %s that readers cannot tell apart, and one of them changes", keyword)
+	for j := range u.is {
+		if contested[j] && !kept[j] {
+			u.add(u.at, "has a change under oneOf")
 			return
 		}
 	}
-	stored, breaks := c.shapesOf(was), len(c.breaks)
-	reader := switches{c, before.discriminator, after.required, kinds}
-	for j, next := range is {
-		if !taken[j] && slices.ContainsFunc(stored, func(old edge) bool {
-			return !(isEnum(old) && isEnum(next)) && reader.mistake(next, old, stored, after.discriminator)
-		}) {
-			c.add(at, "gets an alternative of %s that readers cannot tell from an earlier one", keyword)
+}
+
+// keepsOverlaps reports an alternative that overlaps another and grows, since it may admit what that one refuses.
+func (u *unionChange) keepsOverlaps() bool {
+	overlap := func(a, b edge) bool { return !areEnums(a.to, b.to) && !u.differ(a.to, b.to, u.among, everyTag) }
+	for i, j := range u.successors {
+		overlaps := false
+		u.meter.charge(20 * len(u.successors))
+		for other, k := range u.successors {
+			overlaps = overlaps || other != i &&
+				(k != j && overlap(u.is[k], u.is[j]) || k == j && overlap(u.was[other], u.was[i]))
+		}
+		if overlaps && !u.try(u.part, pair{u.was[i].to, u.is[j].to, true}, u.at) {
+			u.add(u.at, "has alternatives of %s that readers cannot tell apart, and one of them changes", u.keyword)
+			return false
 		}
 	}
-	// One tag may tell the alternatives apart, and another those of a union within.
-	for _, level := range [][2][]edge{{stored, c.shapesOf(is)}, {was, is}} {
-		if tags, several := before.alone(level[0]); len(c.breaks) == breaks && several {
-			kept, several := after.alone(level[1])
-			for _, tag := range tags {
-				if c.meter.charge(10 * len(kept)); several && !slices.Contains(kept, tag) {
-					c.add(at, "has alternatives of %s that %.40q no longer tells apart", keyword, tag)
-				}
+	return true
+}
+
+// keepsReaders reports a new or changed shape that readers may mistake for a stored one. It gets the discriminators of
+// the two versions.
+func (u *unionChange) keepsReaders(before, after string) {
+	replaced := make([][]shape, len(u.is))
+	for i, j := range u.successors {
+		shapes := u.shapesOf(before, u.was[i])
+		u.stored, replaced[j] = append(u.stored, shapes...), append(replaced[j], shapes...)
+	}
+	for j, e := range u.is {
+		if u.isRetired(e) {
+			continue
+		}
+		for i, next := range u.shapesOf(after, e) {
+			earlier := replaced[j]
+			isKept := earlier != nil && !u.isObject(next)
+			for n := 0; n < len(earlier) && !isKept; n++ {
+				isKept = u.keepsTags(earlier[(i+n)%len(earlier)], next)
 			}
-		}
-	}
-}
-
-// differ reports whether no value of these kinds fits both, as their JSON types, their values or a tag that counts
-// show.
-func (c *comparison) differ(a, b *subschema, among kinds, counts tagFilter) bool {
-	a, b = a.resolved(), b.resolved()
-	c.meter.charge(workPerValue)
-	common := among & c.kinds.of(a) & c.kinds.of(b)
-	if common == 0 || a.values != nil && b.values != nil && !c.overlap(a.values, b.values) {
-		return true
-	}
-	own, theirs := c.tags.of(a), c.tags.of(b)
-	for name, values := range own.values {
-		c.meter.charge(workPerField)
-		if common == kindObject && theirs.values[name] != nil && !c.overlap(values, theirs.values[name]) &&
-			counts(name) {
-			return true
-		}
-	}
-	return false
-}
-
-// tagSet has what is known of an object's fields, from all that applies to it.
-type tagSet struct {
-	values   map[string]*valueSet // of the fields that have one of a few values
-	required map[string]bool
-}
-
-func ownTags(s *subschema) tagSet {
-	tags := tagSet{map[string]*valueSet{}, setOf(s.Required)}
-	for _, e := range s.tags() {
-		tags.values[e.name] = e.to.values
-	}
-	return tags
-}
-
-// addTags changes and returns tags.
-func (c *comparison) addTags(tags, other tagSet) tagSet {
-	c.meter.charge(2 * workPerField * (1 + len(other.values) + len(other.required)))
-	for name, values := range other.values {
-		if own := tags.values[name]; own == nil || len(values.list) < len(own.list) {
-			tags.values[name] = values
-		}
-	}
-	maps.Copy(tags.required, other.required)
-	return tags
-}
-
-// commonTags returns what holds for each of the alternatives.
-func (c *comparison) commonTags(choices []edge) tagSet {
-	first, common := c.tags.of(choices[0].to), tagSet{map[string]*valueSet{}, map[string]bool{}}
-	for name := range first.values {
-		all, isRequired := new(valueSet), true
-		for _, e := range choices {
-			tags := c.tags.of(e.to)
-			if c.meter.charge(workPerValue); all != nil && tags.values[name] != nil {
-				c.meter.charge(workPerValue * len(tags.values[name].list))
-				all.add(tags.values[name].list...)
+			if isKept || !u.isMisled(next, earlier) {
+				continue
+			} else if earlier == nil {
+				u.add(u.at, "gets an alternative of %s that readers cannot tell from an earlier one", u.keyword)
 			} else {
-				all = nil
+				u.add(u.at, "changes an alternative of %s, so that readers may take it for another", u.keyword)
 			}
-			isRequired = isRequired && tags.required[name]
-		}
-		if all != nil {
-			common.values[name] = all
-		}
-		if isRequired {
-			common.required[name] = true
+			return
 		}
 	}
-	return common
-}
-
-func (c *comparison) overlap(a, b *valueSet) bool {
-	c.meter.charge(workPerField * len(a.list))
-	return slices.ContainsFunc(a.list, func(m member) bool { return b.keys[m.key] })
 }

@@ -3,7 +3,6 @@ package schema
 import (
 	"errors"
 	"fmt"
-	"maps"
 	"net/url"
 	"slices"
 	"strings"
@@ -47,6 +46,7 @@ type linker struct {
 	addresses map[*place]*url.URL // of the resources: the top, and each subschema with an id
 	names     map[name]*definitions
 	dynamic   map[string]int  // how often each $dynamicAnchor occurs
+	refers    map[*place]bool // the subschemas that have a reference, at any depth
 	reached   map[*place]bool // the hidden targets
 	rewrites  []rewrite
 }
@@ -59,10 +59,9 @@ type name struct {
 
 // definitions are the subschemas that have one name.
 type definitions struct {
-	all      []*place
-	first    map[*place]*place // of those in each subschema
-	compared bool
-	odd      *place // one whose rules differ from the others'
+	all   []*place
+	own   map[*place][]*place // those that a subschema is itself, or has among its definitions
+	alike *bool               // whether it is the same which one a reference takes; nil until that is needed
 }
 
 type rewrite struct {
@@ -75,7 +74,7 @@ func newLinker(draft int) *linker {
 		survey:    survey{meter: &meter{next: maxWork}, at: map[string]*place{}},
 		linked:    linked{draft: draft, written: map[string]string{}, faults: map[string]error{}},
 		addresses: map[*place]*url.URL{}, names: map[name]*definitions{}, dynamic: map[string]int{},
-		reached: map[*place]bool{},
+		refers: map[*place]bool{}, reached: map[*place]bool{},
 	}
 }
 
@@ -95,6 +94,10 @@ func (l *linker) resolveAll(doc object) {
 }
 
 func (l *linker) define(x *place) {
+	refers := x.keywords["$ref"] != nil || x.keywords["$dynamicRef"] != nil
+	for around := x; around != nil && refers; around = around.outer {
+		l.refers[around] = true
+	}
 	id, anchor, _ := strings.Cut(x.id, "#")
 	if id != "" {
 		// Up to draft 7, an anchor may repeat the address of its resource.
@@ -115,13 +118,15 @@ func (l *linker) define(x *place) {
 
 func (l *linker) add(n name, x *place) {
 	if l.names[n] == nil {
-		l.names[n] = &definitions{first: map[*place]*place{}}
+		l.names[n] = &definitions{own: map[*place][]*place{}}
 	}
 	d := l.names[n]
-	d.all = append(d.all, x)
-	for around := x; around != nil && d.first[around] == nil; around = around.outer {
-		l.meter.charge(workPerValue)
-		d.first[around] = x
+	if d.own[x] != nil { // as $anchor and as $dynamicAnchor
+		return
+	}
+	l.meter.charge(workPerObject)
+	if d.all, d.own[x] = append(d.all, x), []*place{x}; x.isDefinition {
+		d.own[x.outer] = append(d.own[x.outer], x)
 	}
 }
 
@@ -194,41 +199,35 @@ func (l *linker) resolve(x *place, keyword, ref string) (to *place, err error) {
 	return nil, errors.New("where the file has no schema")
 }
 
-// nearest returns the subschema with the name, or nil. Of several copies it takes the one that is closest to x. So a
-// recursive type refers to itself, even if another one with its id has other rules.
+// nearest returns the subschema with the name, or nil. Of several copies, it takes one that contains x, or is among the
+// definitions around x. So each use of a recursive type or of a module refers to itself.
 func (l *linker) nearest(x *place, n name) (*place, error) {
 	d := l.names[n]
 	if d == nil {
 		return nil, nil
 	}
-	for d.first[x] == nil {
+	for x != nil && d.own[x] == nil {
 		x = x.outer
 	}
-	if d.first[x] == x || len(d.all) == 1 {
-		return d.first[x], nil
+	copies := d.all
+	if x != nil {
+		copies = d.own[x]
 	}
-	if !d.compared {
-		first := l.rulesOf(d.all[0])
-		if i := slices.IndexFunc(d.all[1:], func(other *place) bool { return l.rulesOf(other) != first }); i >= 0 {
-			d.odd = d.all[1+i]
-		}
+	if len(copies) > 1 && d.alike == nil {
+		d.alike = new(l.areAlike(d.all))
 	}
-	if d.compared = true; d.odd != nil {
-		return nil, fmt.Errorf("which is the name of both %s and %s, and they differ; rename one",
-			d.all[0].location(), d.odd.location())
+	if len(copies) > 1 && !*d.alike {
+		return nil, fmt.Errorf("which is the name of both %s and %s; "+
+			"rename one, or put the one that is meant into $defs", copies[0].location(), copies[1].location())
 	}
-	return d.first[x], nil
+	return copies[0], nil
 }
 
-// describing has the keywords in which the copies of a named type may differ.
-var describing = []string{
-	"title", "description", "default", "examples", "deprecated", "readOnly", "writeOnly", "$comment", "$id", "id",
-}
-
-func (l *linker) rulesOf(x *place) string {
-	rules := maps.Clone(x.keywords)
-	maps.DeleteFunc(rules, func(keyword string, _ value) bool { return slices.Contains(describing, keyword) })
-	return fmt.Sprint(x.draft, digest(appendKey(nil, rules, l.meter)))
+// areAlike reports whether the copies mean the same. A reference within them might not.
+func (l *linker) areAlike(copies []*place) bool {
+	keyOf := func(x *place) string { return fmt.Sprint(x.draft, digest(appendKey(nil, x.keywords, l.meter))) }
+	first := keyOf(copies[0])
+	return !l.refers[copies[0]] && !slices.ContainsFunc(copies[1:], func(x *place) bool { return keyOf(x) != first })
 }
 
 func (l *linker) rewrite() {

@@ -10,6 +10,9 @@ func TestReferences(t *testing.T) {
 	const draft7 = `{"$schema":"http://json-schema.org/draft-07/schema#",`
 	const anchored = `{"$id":"m","definitions":{"c":{"$id":"#c","type":"integer"}},"items":{"$ref":"#c"}}`
 	const outside, wrong = "not part of the file", "type: /0 must be an integer"
+	module := func(typ string) string {
+		return `{"$defs":{"List":{"$id":"List","items":{"$ref":"M"}},"M":{"$id":"M","type":"` + typ + `"}},"$ref":"List"}`
+	}
 	own := func(typ string) string {
 		return `{"$id":"T","$defs":{"v":{"type":"` + typ + `"}},"items":{"$ref":"#/$defs/v"}}`
 	}
@@ -21,6 +24,12 @@ func TestReferences(t *testing.T) {
 		{`{"$schema":"http://json-schema.org/draft-04/schema","properties":{"A":{"id":"A","type":"integer"},
 			"B":{"id":"A","type":"integer"},"E":{"items":{"$ref":"A"}}}}`, wrong},
 		{fileOf(anchored), wrong},
+		{`{"properties":{"A":` + module("string") + `,"E":` + module("integer") + `}}`, wrong},
+		{`{"$defs":{"a":{"$id":"M"},"b":{"$id":"M","type":"null"}},"properties":{"E":{"$ref":"M"}}}`, "rename one"},
+		{`{"properties":{"A":{"$id":"M","deprecated":true},"B":{"$id":"M"},"E":{"$ref":"M"}}}`, "rename one"},
+		{`{"properties":{"A":` + module("string") + `,"B":` + module("integer") + `,"E":{"$ref":"List"}}}`, "rename one"},
+		{draft7 + `"definitions":{"i":{"type":"integer"},"j":{"$id":"#j","$ref":"#/definitions/i"}},` +
+			fileOf(`{"items":{"$ref":"#j"}}`)[1:], wrong},
 		{`{"$schema":"http://json-schema.org/draft-07/schema#/",` + fileOf(anchored)[1:], wrong},
 		{draft7 + `"properties":{"E":` + draft7 + `"$id":"E","$ref":"#/definitions/m","definitions":{"m":` + anchored + `}}}}`, wrong},
 		{draft7 + `"$id":"http://example.com/m#A","properties":{"B":{"$id":"http://example.com/m#B","type":"integer"},
@@ -31,7 +40,7 @@ func TestReferences(t *testing.T) {
 		{fileOf(`{"$id":"E","$defs":{"i":{"type":"integer"}},"items":{"$ref":"E#/$defs/i"}}`), wrong},
 		{`{"properties":{"A":` + own("string") + `,"E":` + own("integer") + `}}`, wrong},
 		{`{"properties":{"A":` + own("string") + `,"B":` + own("integer") + `,"E":{"$ref":"T"}}}`,
-			"the name of both #/properties/A and #/properties/B, and they differ"},
+			"the name of both #/properties/A and #/properties/B; rename one"},
 		{`{"$defs":{"i":{}},"properties":{"E":{"$id":"E","items":{"$ref":"#/$defs/i"}}}}`,
 			"# is the subschema with that id, here #/properties/E"},
 		{`{"$defs":{"unused":{"$ref":"other.json"}},"properties":{"E":{"items":{"type":"integer"}}}}`, wrong},

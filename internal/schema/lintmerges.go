@@ -89,3 +89,6 @@ func (l *mergeLint) partsOf(field string, n *yaml.Node, depth int) (map[string]*
 	}
 	return parts, nil
 }
+
+// describing has the keywords that only describe.
+var describing = []string{"title", "description", "default", "examples", "deprecated", "readOnly", "writeOnly"}

@@ -62,7 +62,7 @@ func (l *lint) unions(all []*subschema) {
 			for i, e := range choices {
 				selects = selects && c.tags.of(e.to).values[u.discriminator] != nil &&
 					!slices.ContainsFunc(choices[:i], func(other edge) bool {
-						return !c.differ(e.to, other.to, kindObject, onlyTag(u.discriminator))
+						return !c.differ(e.to, other.to, kindObject, onlyTags(u.discriminator))
 					})
 			}
 			if !selects {

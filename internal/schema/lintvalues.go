@@ -12,15 +12,16 @@ import (
 // valueLint visits each value of an event with all the subschemas that apply to it.
 type valueLint struct {
 	*comparison
-	lint   *lint
-	seen   map[string]bool // sets of subschemas
-	warned map[*subschema]bool
+	lint    *lint
+	seen    map[string]bool // sets of subschemas
+	warned  map[*subschema]bool
+	members map[*subschema]members
 }
 
 // values warns of rules that have no effect where they apply, or that a value can avoid.
 func (l *lint) values(f *File) {
 	_, finished := compareWithin(maxCompareWork/4, func(c *comparison) {
-		v := valueLint{c, l, map[string]bool{}, map[*subschema]bool{}}
+		v := valueLint{c, l, map[string]bool{}, map[*subschema]bool{}, map[*subschema]members{}}
 		v.visit([]*subschema{f.root}, site{})
 	})
 	l.isPartial = l.isPartial || !finished
@@ -65,16 +66,16 @@ func (v valueLint) visit(own []*subschema, at site) {
 			v.lint.add(s, "%s", warning)
 		}
 	}
-	_, outer := membersOf(around)
-	places, inner := membersOf(parts)
-	for _, p := range places {
-		beside := outer[p]
-		if p.keyword == "contains" {
-			beside = slices.Concat(outer[slot{keyword: "items"}], inner[slot{keyword: "items"}])
-		} else if p.keyword == "propertyNames" {
-			beside = []*subschema{anyName}
+	for _, s := range parts {
+		for _, p := range v.membersOf(s).slots {
+			beside := v.membersAt(p, around)
+			if p.keyword == "contains" {
+				beside = v.membersAt(slot{keyword: "items"}, at.all)
+			} else if p.keyword == "propertyNames" {
+				beside = []*subschema{anyName}
+			}
+			v.visit(v.membersAt(p, parts), site{all: v.partsOf(beside), depth: at.depth + 1, under: at.under})
 		}
-		v.visit(inner[p], site{all: v.partsOf(beside), depth: at.depth + 1, under: at.under})
 	}
 	for _, s := range parts {
 		for _, e := range s.under("anyOf", "oneOf", "then", "else", "dependentSchemas", "if", "not") {
@@ -92,21 +93,41 @@ var anyName = only(kindString)
 // slot is the fields or items to which a subschema applies.
 type slot struct{ keyword, name string }
 
-// membersOf returns what the subschemas apply to fields and items.
-func membersOf(all []*subschema) (order []slot, members map[slot][]*subschema) {
-	members = map[slot][]*subschema{}
+// members is what a subschema applies to fields and items.
+type members struct {
+	slots []slot
+	at    map[slot]*subschema
+}
+
+func (v valueLint) membersOf(s *subschema) members {
+	m, known := v.members[s]
+	if known {
+		return m
+	}
+	add := func(at slot, to *subschema) {
+		m.slots = append(m.slots, at)
+		put(&m.at, at, to)
+	}
+	for i, e := range s.under("prefixItems") {
+		add(slot{e.keyword, fmt.Sprint(i)}, e.to)
+	}
+	for _, e := range s.under("properties", "patternProperties", "additionalProperties", "unevaluatedProperties",
+		"propertyNames", "items", "contains", "unevaluatedItems") {
+		add(slot{e.keyword, e.name}, e.to)
+	}
+	v.members[s] = m
+	return m
+}
+
+// membersAt returns what the subschemas apply to the slot.
+func (v valueLint) membersAt(at slot, all []*subschema) (found []*subschema) {
+	v.meter.charge(workPerField * len(all))
 	for _, s := range all {
-		for i, e := range s.under("prefixItems") {
-			at := slot{e.keyword, fmt.Sprint(i)}
-			order, members[at] = append(order, at), append(members[at], e.to)
-		}
-		for _, e := range s.under("properties", "patternProperties", "additionalProperties", "unevaluatedProperties",
-			"propertyNames", "items", "contains", "unevaluatedItems") {
-			at := slot{e.keyword, e.name}
-			order, members[at] = append(order, at), append(members[at], e.to)
+		if to := v.membersOf(s).at[at]; to != nil {
+			found = append(found, to)
 		}
 	}
-	return order, members
+	return found
 }
 
 // mistakeIn returns the first warning about s, or "".

@@ -10,14 +10,15 @@ import (
 
 // place is a subschema as the file has it, before the library has seen it.
 type place struct {
-	keywords object // nil for true and false
-	pointer  string
-	depth    int
-	outer    *place
-	draft    int
-	id       string // as it is written; "" if it has none, or if its draft ignores it
-	isHidden bool   // the library takes it for a schema only once a reference leads there
-	work     int    // to compile it and all within it
+	keywords     object // nil for true and false
+	pointer      string
+	depth        int
+	outer        *place
+	draft        int
+	id           string // as it is written; "" if it has none, or if its draft ignores it
+	isHidden     bool   // the library takes it for a schema only once a reference leads there
+	isDefinition bool   // it is directly under $defs or definitions
+	work         int    // to compile it and all within it
 }
 
 // survey finds the subschemas of a decoded file, and charges the meter with what the library will need for them. The
@@ -103,7 +104,8 @@ func (s *survey) readDraft(x *place) {
 		id, _ := x.keywords[idKeyword(draft)].(string)
 		return id
 	}
-	// Older drafts ignore what is beside $ref. But the top of a file, pasted or not, needs its id for its definitions.
+	// Older drafts ignore what is beside $ref. But the top of a file, pasted or not, needs its id for its definitions,
+	// and an anchor changes no other reference.
 	isIgnoredIn := func(draft int) bool { return draft < 2019 && x.keywords["$ref"] != nil }
 	address, isFile := x.keywords["$schema"].(string)
 	if isFile {
@@ -117,8 +119,8 @@ func (s *survey) readDraft(x *place) {
 			x.draft = draft
 		}
 	}
-	if isFile || !isIgnoredIn(x.draft) {
-		x.id = idIn(x.draft)
+	if id := idIn(x.draft); isFile || !isIgnoredIn(x.draft) || strings.HasPrefix(id, "#") {
+		x.id = id
 	}
 	if x.changesDraft() {
 		s.dialects++
@@ -147,6 +149,7 @@ func (s *survey) keyword(x *place, keyword string) {
 		}
 		inner := x.within(tokens...)
 		inner.isHidden = x.isHidden || l.since > x.draft
+		inner.isDefinition = keyword == "$defs" || keyword == "definitions"
 		s.visit(v, inner)
 	}
 	fields, isObject := v.(object)

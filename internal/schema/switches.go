@@ -1,133 +1,165 @@
 package schema
 
 import (
-	"cmp"
+	"maps"
 	"slices"
 )
 
-// This file finds the tags by which readers tell the alternatives of a union apart.
+// This file decides whether readers can tell the alternatives of a union apart.
 
-// tagFilter reports whether a tag counts.
-type tagFilter func(tag string) bool
+// shape is an alternative as readers meet it in stored events. It may be retired, or in a union within.
+type shape struct {
+	*subschema
+	switchedBy []string // the discriminators of the unions around it
+}
 
-func everyTag(string) bool { return true }
-
-func onlyTag(name string) tagFilter { return func(tag string) bool { return tag == name } }
-
-// shapesOf returns the alternatives that readers meet in stored events: also the retired ones, and those of a union
-// within.
-func (c *comparison) shapesOf(all []edge) (shapes []edge) {
+// shapesOf returns the shapes of the alternatives of a union with the discriminator, or with none if that is "".
+func (c *comparison) shapesOf(discriminator string, all ...edge) (shapes []shape) {
 	for _, e := range all {
 		s := e.to.resolved()
-		if c.shapes[s] == nil {
-			c.shapes[s] = c.unfold(s)
+		if _, known := c.shapes[s]; !known && !s.isVoid() {
+			c.shapes[s] = c.unfold(c.revived(s))
 		}
-		c.meter.charge(workPerValue * (2 + len(c.shapes[s])))
-		shapes = append(shapes, c.shapes[s]...)
+		for _, x := range c.shapes[s] {
+			if c.meter.charge(2 * workPerValue); discriminator != "" {
+				x.switchedBy = append(slices.Clip(x.switchedBy), discriminator)
+			}
+			shapes = append(shapes, x)
+		}
 	}
 	return shapes
 }
 
-// unfold returns a shape for each alternative of the first union with tags among s and its parts, or else s alone.
-func (c *comparison) unfold(s *subschema) (shapes []edge) {
-	c.meter.charge(workPerValue + 20*len(s.edges))
-	if s.kinds == 0 {
-		s = new(*s)
-		s.kinds = s.declared
+// revived returns a retired subschema as it was, whether it has the not itself or in a part.
+func (c *comparison) revived(s *subschema) *subschema {
+	if c.kinds.of(s) != 0 {
+		return s
+	} else if s.isVoid() {
+		return anything
 	}
+	c.meter.charge(workPerPair + workPerField*len(s.edges))
+	was := new(*s)
+	was.kinds, was.edges = s.declared, slices.Clone(s.edges)
+	for i, e := range was.edges {
+		if e.keyword == "$ref" || e.keyword == "allOf" {
+			was.edges[i].to = c.revived(e.to.resolved())
+		}
+	}
+	return was
+}
+
+// unfold returns a shape for each alternative of the first union with tags among s and its parts, or else s alone.
+func (c *comparison) unfold(s *subschema) (shapes []shape) {
+	c.meter.charge(workPerValue + 20*len(s.edges))
 	if keyword := unionKeyword(s); keyword != "" && s.Required == nil {
-		return c.shapesOf(s.under(keyword))
+		return c.shapesOf("", s.under(keyword)...)
 	}
 	groups := [][]edge{s.under("oneOf"), s.under("anyOf")}
 	for _, part := range s.under("$ref", "allOf") {
 		groups = append(groups, []edge{part})
 	}
+	hasTags := func(x shape) bool { return len(c.tags.of(x.subschema).values) > 0 }
 	for _, group := range groups {
-		inner := c.shapesOf(group)
-		if len(inner) < 2 || !slices.ContainsFunc(inner, func(e edge) bool { return len(c.tags.of(e.to).values) > 0 }) {
+		inner := c.shapesOf(s.discriminator, group...)
+		if len(inner) < 2 || !slices.ContainsFunc(inner, hasTags) {
 			continue
 		}
 		rest := new(*s)
 		rest.edges = slices.DeleteFunc(slices.Clone(s.edges), func(e edge) bool {
 			return e == group[0] || len(group) > 1 && e.keyword == group[0].keyword
 		})
-		for _, e := range inner {
+		for _, x := range inner {
 			c.meter.charge(workPerPair)
-			shape := only(anyKind)
-			shape.edges = []edge{{keyword: "allOf", to: rest}, {keyword: "allOf", to: e.to}}
-			shapes = append(shapes, edge{to: shape})
+			whole := only(anyKind)
+			whole.edges = []edge{{keyword: "allOf", to: rest}, {keyword: "allOf", to: x.subschema}}
+			shapes = append(shapes, shape{whole, x.switchedBy})
 		}
 		return shapes
 	}
-	return []edge{{to: s}}
+	if s.discriminator != "" {
+		return []shape{{s, []string{s.discriminator}}}
+	}
+	return []shape{{subschema: s}}
 }
 
-// switches are the required tags of a union, which readers may look at.
-type switches struct {
+// tagFilter reports whether a tag counts.
+type tagFilter func(tag string) bool
+
+func everyTag(string) bool { return true }
+
+func onlyTags(names ...string) tagFilter {
+	return func(tag string) bool { return slices.Contains(names, tag) }
+}
+
+// reader is a program that was written for the stored shapes of a union, and meets those of its next version.
+type reader struct {
 	*comparison
-	discriminator string
-	required      map[string]bool // around the union
-	among         kinds
+	stored   []shape
+	required map[string]bool // around the union
+	among    kinds           // the JSON types that are allowed there
 }
 
-// tell reports whether every value of b has something that tells it from a.
-func (x switches) tell(a, b edge, counts tagFilter) bool {
-	return x.differ(a.to, b.to, x.among, func(tag string) bool {
-		return counts(tag) && (x.required[tag] || x.tags.of(b.to.resolved()).required[tag])
+// tells reports whether every value of b has something that tells it from a.
+func (r reader) tells(a, b *subschema, counts tagFilter) bool {
+	return r.differ(a, b, r.among, func(tag string) bool {
+		return counts(tag) && (r.required[tag] || r.tags.of(b.resolved()).required[tag])
 	})
 }
 
-func (x switches) isObject(e edge) bool { return x.kinds.of(e.to)&x.among&kindObject != 0 }
+func (r reader) isObject(x shape) bool { return r.kinds.of(x.subschema)&r.among&kindObject != 0 }
 
-// mistake reports whether a reader of the stored alternatives may take a new one for old. That is so if the tags in
-// which the two agree are enough to recognize old. intended is the new version's discriminator.
-func (x switches) mistake(next, old edge, stored []edge, intended string) bool {
-	if x.discriminator != "" {
-		return !x.tell(old, next, onlyTag(x.discriminator))
-	} else if x.tell(old, next, func(string) bool { return false }) {
+// mistakes reports whether the reader may take a value of next for one of old. It looks at old's discriminators, and at
+// any further tags that are enough to recognize old.
+func (r reader) mistakes(next, old shape) bool {
+	tells := func(counts tagFilter) bool { return r.tells(old.subschema, next.subschema, counts) }
+	if tells(onlyTags(old.switchedBy...)) || areEnums(old.subschema, next.subschema) {
 		return false
-	} else if !x.tell(old, next, everyTag) {
+	} else if !tells(everyTag) {
 		return true
 	}
-	agrees := func(tag string) bool { return !x.tell(old, next, onlyTag(tag)) }
+	agrees := func(tag string) bool { return !tells(onlyTags(tag)) }
 	hasRival := false
-	for _, other := range stored {
-		if x.isObject(other) && x.differ(other.to, old.to, x.among, everyTag) {
-			if hasRival = true; !x.differ(other.to, old.to, x.among, agrees) {
+	for _, other := range r.stored {
+		differs := func(counts tagFilter) bool { return r.differ(other.subschema, old.subschema, r.among, counts) }
+		if r.isObject(other) && differs(everyTag) {
+			if hasRival = true; !differs(agrees) {
 				return false
 			}
 		}
 	}
-	if hasRival || intended != "" {
-		return hasRival || agrees(intended)
+	if hasRival || old.switchedBy != nil {
+		return true
+	} else if next.switchedBy != nil {
+		return !tells(onlyTags(next.switchedBy...))
 	}
-	// Nothing shows which of its constants a reader looks at.
-	tags := x.tags.of(old.to).values
+	// Nothing shows which of its constants the reader looks at.
+	tags := r.tags.of(old.subschema).values
 	isShared := func(tag string) bool { return len(tags[tag].list) == 1 && agrees(tag) }
 	return slices.ContainsFunc(sortedKeys(tags), isShared)
 }
 
-// alone returns the tags that each tell all objects among the alternatives apart, and whether there are several.
-// With a discriminator, only that counts.
-func (x switches) alone(all []edge) (names []string, several bool) {
-	objects, seen, distinct := 0, map[string]*valueSet{}, map[string]int{}
-	for _, e := range all {
-		if !x.isObject(e) {
-			continue
-		}
-		objects++
-		tags := x.tags.of(e.to.resolved())
-		for name, values := range tags.values {
-			if x.meter.charge(workPerField); !x.required[name] && !tags.required[name] {
-				continue
-			}
-			seen[name] = cmp.Or(seen[name], new(valueSet))
-			distinct[name] += oneIf(!x.overlap(values, seen[name]))
-			x.meter.charge(workPerValue * len(values.list))
-			seen[name].add(values.list...)
-		}
-	}
-	return slices.DeleteFunc(sortedKeys(distinct), func(name string) bool {
-		return distinct[name] < objects || cmp.Or(x.discriminator, name) != name
-	}), objects > 1
+// isMisled reports whether a shape of the next version can be mistaken for a stored one in a new way. It replaces some
+// of the earlier ones, or none.
+func (r reader) isMisled(next shape, earlier []shape) bool {
+	differ := func(a, b shape) bool { return r.differ(a.subschema, b.subschema, r.among, everyTag) }
+	earlier = slices.DeleteFunc(slices.Clone(earlier), func(x shape) bool { return differ(x, next) })
+	return slices.ContainsFunc(r.stored, func(old shape) bool {
+		return r.mistakes(next, old) && !slices.ContainsFunc(earlier, func(x shape) bool {
+			return !differ(x, old) || differ(next, old) && r.mistakes(x, old)
+		})
+	})
 }
+
+// keepsTags reports whether next has all tags of old, with the same values.
+func (r reader) keepsTags(old, next shape) bool {
+	r.meter.charge(workPerValue)
+	kept := r.tags.of(next.subschema).values
+	keeps := r.isObject(old)
+	for tag, values := range r.tags.of(old.subschema).values { // to the end, so that the work is always the same
+		r.meter.charge(workPerField * (1 + len(values.list)))
+		keeps = keeps && kept[tag] != nil && maps.Equal(kept[tag].keys, values.keys)
+	}
+	return keeps
+}
+
+func areEnums(a, b *subschema) bool { return a.resolved().values != nil && b.resolved().values != nil }

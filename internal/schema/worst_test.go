@@ -216,6 +216,10 @@ func worstFiles() map[string]func(n int) string {
 			return fileOf(`{"oneOf":[` + numbered(`{"type":"object","required":["k"],"additionalProperties":false,
 				"properties":{"k":{"const":%d}}}`, n) + `]}`)
 		},
+		"fields beside alternatives": func(n int) string {
+			return fileOf(`{"type":"object","properties":{` + numbered(`"t%d":{"const":1}`, 1000) + `},"oneOf":[` +
+				numbered(`{"required":["k"],"properties":{"k":{"const":%d}}}`, n) + `]}`)
+		},
 		"constants with defaults": func(n int) string {
 			return fileOf(`{"anyOf":[` + numbered(`{"const":%d,"default":0}`, n) + `]}`)
 		},
