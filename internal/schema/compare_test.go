@@ -37,6 +37,7 @@ func TestCompare(t *testing.T) {
 	wrapped := `{"type":"object","allOf":[` + a + `,{"type":"object","oneOf":[` + twoKinds + `]}]}`
 	optional := strings.ReplaceAll(twoKinds, `"required":["kind","in"],`, "")
 	const untagged = `{"type":"object","required":["a"]},{"type":"object","required":["b"]}`
+	twoValues := strings.Replace(paid(1, "EUR"), `"const":1`, `"enum":[1,2]`, 1)
 	retired := func(s string) string { return `{"not":{},` + s[1:] }
 	beside := func(s string) string { return `{"allOf":[{"type":"string","default":"a"}],` + s + `}` }
 	withBase := func(base string) string {
@@ -78,6 +79,7 @@ func TestCompare(t *testing.T) {
 			`{"oneOf":[` + paid(1, "EUR") + `,` + paid(1, "USD") + `,` + circle + `,` + paid(1, "BTC") + `]}`, ""},
 		{paid(1, "EUR"), `{"oneOf":[` + paid(1, "EUR") + `,` + paid(2, "USD") + `]}`, ""},
 		{paid(1, "EUR"), `{"anyOf":[` + twoKinds + `]}`, untellable},
+		{twoValues, `{"anyOf":[` + twoValues + `,` + paid(1, "USD") + `]}`, untellable},
 		{paid(1, "EUR"), byKind + twoKinds + `]}`, ""},
 		{byKind + twoKinds + `]}`, byKind + byCurrency + `,` + paid(2, "EUR") + `]}`,
 			mistaken},

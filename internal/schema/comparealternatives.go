@@ -164,11 +164,8 @@ func (u *unionChange) keepsReaders(before, after string) {
 		u.stored, replaced[j] = append(u.stored, shapes...), append(replaced[j], shapes...)
 	}
 	for j, e := range u.is {
-		if u.isRetired(e) {
-			continue
-		}
+		earlier := replaced[j]
 		for i, next := range u.shapesOf(after, e) {
-			earlier := replaced[j]
 			isKept := earlier != nil && !u.isObject(next)
 			for n := 0; n < len(earlier) && !isKept; n++ {
 				isKept = u.keepsTags(earlier[(i+n)%len(earlier)], next)

@@ -132,10 +132,8 @@ func (r reader) mistakes(next, old shape) bool {
 	} else if next.switchedBy != nil {
 		return !tells(onlyTags(next.switchedBy...))
 	}
-	// Nothing shows which of its constants the reader looks at.
-	tags := r.tags.of(old.subschema).values
-	isShared := func(tag string) bool { return len(tags[tag].list) == 1 && agrees(tag) }
-	return slices.ContainsFunc(sortedKeys(tags), isShared)
+	// Nothing shows which of its tags the reader looks at.
+	return slices.ContainsFunc(sortedKeys(r.tags.of(old.subschema).values), agrees)
 }
 
 // isMisled reports whether a shape of the next version can be mistaken for a stored one in a new way. It replaces some
