@@ -32,7 +32,7 @@ func link(doc object) (*linked, error) {
 	})
 	if !finished {
 		return nil, fmt.Errorf("it is too complex to compile quickly, with %s or more; put what is repeated into "+
-			"$defs, and refer to it with $ref", english.GroupedCount(l.queued, "subschema"))
+			"$defs, and refer to it with $ref", english.GroupedCount(len(l.all), "subschema"))
 	}
 	l.rewrite()
 	l.work = l.meter.used
@@ -61,7 +61,7 @@ type name struct {
 type definitions struct {
 	all   []*place
 	own   map[*place][]*place // those that a subschema is itself, or has among its definitions
-	alike *bool               // whether it is the same which one a reference takes; nil until that is needed
+	alike *bool               // whether a reference may take any of them; nil until that is needed
 }
 
 type rewrite struct {

@@ -25,9 +25,8 @@ type place struct {
 // library cannot be interrupted, so that is estimated beforehand.
 type survey struct {
 	meter    *meter
-	all      []*place // each comes before those within it
+	all      []*place // each comes before those within it; the library searches such a list for each
 	at       map[string]*place
-	queued   int  // the length of the library's list of subschemas, which it searches for each
 	dialects int  // the subschemas that change the draft
 	tuples   bool // items is a list, although the draft is 2020-12
 	err      error
@@ -85,10 +84,8 @@ func (s *survey) visit(v value, x *place) *place {
 	}
 	before := s.meter.used
 	s.all, s.at[x.pointer] = append(s.all, x), x
-	if x.keywords, _ = v.(object); x.keywords != nil || !strings.HasSuffix(x.pointer, "/additionalProperties") {
-		s.queued++
-		s.meter.charge(12_500 + 400*x.depth + 3*(20+x.depth)*len(x.pointer) + 12*s.queued + 20*s.dialects)
-	}
+	x.keywords, _ = v.(object)
+	s.meter.charge(12_500 + 400*x.depth + 3*(20+x.depth)*len(x.pointer) + 12*len(s.all) + 20*s.dialects)
 	s.readDraft(x)
 	s.readTuple(x)
 	for _, keyword := range sortedKeys(x.keywords) {
@@ -124,7 +121,7 @@ func (s *survey) readDraft(x *place) {
 	}
 	if x.changesDraft() {
 		s.dialects++
-		s.meter.charge(20 * s.queued)
+		s.meter.charge(20 * len(s.all))
 	}
 }
 
@@ -155,6 +152,8 @@ func (s *survey) keyword(x *place, keyword string) {
 	fields, isObject := v.(object)
 	list, isList := v.([]value)
 	switch _, asserts := assertions[keyword]; {
+	case keyword == "additionalProperties" && kindOf(v) == kindBoolean: // the library compiles no subschema for it
+		s.meter.charge(workOfRule(v))
 	case l.isMap && isObject:
 		s.meter.charge(2500)
 		for _, name := range sortedKeys(fields) {
