@@ -11,8 +11,12 @@ import (
 	"github.com/santhosh-tekuri/jsonschema/v6"
 )
 
-// maxHeight bounds the subschemas that apply to one value within one another, and so the validator's stack.
-const maxHeight = 32
+const (
+	// maxHeight bounds the subschemas that apply to one value within one another, and so the validator's stack.
+	maxHeight = 32
+	// maxName bounds the bytes of a field's name, so that looking one up is a fixed amount of work.
+	maxName = 1024
+)
 
 // builder turns what the library has compiled into subschemas, and refuses what cannot be bounded.
 type builder struct {
@@ -137,6 +141,11 @@ func (b *builder) fill(s *subschema) {
 		s.discriminator, b.unions = tag, append(b.unions, s)
 		if len(s.OneOf)+len(s.AnyOf) > 0 && !slices.Contains(s.Required, tag) {
 			s.Required = append(s.Required, tag)
+		}
+	}
+	for _, name := range append(s.namedFields(), s.discriminator) {
+		if len(name) > maxName {
+			b.refuse(s, "names a field that is too long: %.40q has more than 1,024 bytes", name)
 		}
 	}
 	for keyword, v := range raw {

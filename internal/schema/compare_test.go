@@ -39,6 +39,9 @@ func TestCompare(t *testing.T) {
 	const untagged = `{"type":"object","required":["a"]},{"type":"object","required":["b"]}`
 	twoValues := strings.Replace(paid(1, "EUR"), `"const":1`, `"enum":[1,2]`, 1)
 	retired := func(s string) string { return `{"not":{},` + s[1:] }
+	anyMoney := strings.Replace(paid(1, "EUR"), `"const":"EUR"`, `"enum":["EUR","USD"]`, 1)
+	mayHaveCurrency := strings.ReplaceAll(paid(1, "EUR")+`,`+paid(2, "USD"), `,"in"]`, "]")
+	retiredWithin := circle + `,{"type":"object","oneOf":[` + retired(paid(1, "EUR")) + `]}`
 	beside := func(s string) string { return `{"allOf":[{"type":"string","default":"a"}],` + s + `}` }
 	withBase := func(base string) string {
 		return `{"$defs":{"base":` + base + `},"properties":{"A":{"allOf":[{"$ref":"#/$defs/base"},{"type":"object"}]},` +
@@ -80,6 +83,14 @@ func TestCompare(t *testing.T) {
 		{paid(1, "EUR"), `{"oneOf":[` + paid(1, "EUR") + `,` + paid(2, "USD") + `]}`, ""},
 		{paid(1, "EUR"), `{"anyOf":[` + twoKinds + `]}`, untellable},
 		{twoValues, `{"anyOf":[` + twoValues + `,` + paid(1, "USD") + `]}`, untellable},
+		{anyMoney, `{"anyOf":[` + anyMoney + `,` + strings.Replace(anyMoney, "1", "2", 1) + `,` + circle + `]}`, ""},
+		{`{"anyOf":[` + mayHaveCurrency + `]}`,
+			`{"anyOf":[` + strings.Replace(mayHaveCurrency, `"const":1`, `"enum":[1,2]`, 1) + `]}`,
+			strings.Replace(mistaken, "oneOf", "anyOf", 1)},
+		{`{"anyOf":[` + retiredWithin + `]}`, `{"anyOf":[` + retiredWithin + `,` + paid(1, "EUR") + `]}`, untellable},
+		{`{"anyOf":[{"type":"object"},{"type":"object","maxProperties":1}]}`,
+			`{"anyOf":[` + untold("a") + `,{"maxProperties":2,` + untold("b")[1:] + `]}`, blurred},
+		{`{"oneOf":[` + twoKinds + `]}`, byKind + twoKinds + `]}`, ""},
 		{paid(1, "EUR"), byKind + twoKinds + `]}`, ""},
 		{byKind + twoKinds + `]}`, byKind + byCurrency + `,` + paid(2, "EUR") + `]}`,
 			mistaken},

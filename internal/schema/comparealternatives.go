@@ -140,12 +140,16 @@ func (u *unionChange) findSuccessors() {
 // keepsOverlaps reports an alternative that overlaps another and grows, since it may admit what that one refuses.
 func (u *unionChange) keepsOverlaps() bool {
 	overlap := func(a, b edge) bool { return !areEnums(a.to, b.to) && !u.differ(a.to, b.to, u.among, everyTag) }
+	gainsTags := false // otherwise those that overlapped still do
+	for i, j := range u.successors {
+		gainsTags = gainsTags || len(u.tags.of(u.is[j].to).values) > len(u.tags.of(u.was[i].to).values)
+	}
 	for i, j := range u.successors {
 		overlaps := false
 		u.meter.charge(20 * len(u.successors))
 		for other, k := range u.successors {
 			overlaps = overlaps || other != i &&
-				(k != j && overlap(u.is[k], u.is[j]) || k == j && overlap(u.was[other], u.was[i]))
+				(k != j && overlap(u.is[k], u.is[j]) || (k == j || gainsTags) && overlap(u.was[other], u.was[i]))
 		}
 		if overlaps && !u.try(u.part, pair{u.was[i].to, u.is[j].to, true}, u.at) {
 			u.add(u.at, "has alternatives of %s that readers cannot tell apart, and one of them changes", u.keyword)

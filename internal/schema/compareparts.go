@@ -42,9 +42,11 @@ func (c *comparison) fields(p pair, at spot) {
 	was, is := propertiesOf(p.old), propertiesOf(p.next)
 	wasRequired, isRequired := setOf(p.old.Required), setOf(p.next.Required)
 	for _, name := range p.next.Required {
-		if !wasRequired[name] && is[name] != nil && is[name].assumed != nil {
+		switch {
+		case wasRequired[name], name == p.next.discriminator && c.tags.of(p.old).required[name]:
+		case is[name] != nil && is[name].assumed != nil:
 			c.add(at.within(name), "becomes required, although it has a default, which the store does not fill in")
-		} else if !wasRequired[name] {
+		default:
 			c.add(at.within(name), "becomes required")
 		}
 	}

@@ -35,6 +35,9 @@ func TestRefusedFiles(t *testing.T) {
 		fileOf(strings.Repeat(`{"items":`, 70) + `{}` + strings.Repeat("}", 70)):                                 "more than 64 levels",
 		withDefs(`"a":{"$dynamicAnchor":"x","items":{"$dynamicRef":"#x"}},"b":{"$id":"b","$dynamicAnchor":"x"}`): "use $ref",
 
+		fileOf(`{"required":["` + strings.Repeat("k", 1025) + `"]}`):      "more than 1,024 bytes",
+		fileOf(`{"properties":{"` + strings.Repeat("k", 1025) + `":{}}}`): "more than 1,024 bytes",
+
 		fileOf(`{"type":"int"}`):                                                    "#/properties/E/type is not valid JSON Schema",
 		fileOf(`{"type":["string",null]}`):                                          `the type "null" needs quotes`,
 		fileOf(`{"properties":{"a":{"required":true}}}`):                            "list the required fields in the object",

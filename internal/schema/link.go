@@ -32,7 +32,8 @@ func link(doc object) (*linked, error) {
 	})
 	if !finished {
 		return nil, fmt.Errorf("it is too complex to compile quickly, with %s or more; put what is repeated into "+
-			"$defs, and refer to it with $ref", english.GroupedCount(len(l.all), "subschema"))
+			"$defs, or up to draft 7 into definitions, and refer to it with $ref",
+			english.GroupedCount(len(l.all), "subschema"))
 	}
 	l.rewrite()
 	l.work = l.meter.used

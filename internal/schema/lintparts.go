@@ -66,7 +66,7 @@ func (l *lint) unions(all []*subschema) {
 					})
 			}
 			if !selects {
-				l.add(u, "has a discriminator that is not checked; "+
+				l.add(u, "has a discriminator that is not checked, although alternatives then require its field; "+
 					"list the alternatives in oneOf, and give %.40q a const in each", u.discriminator)
 			}
 		}

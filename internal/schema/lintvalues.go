@@ -121,7 +121,7 @@ func (v valueLint) membersOf(s *subschema) members {
 
 // membersAt returns what the subschemas apply to the slot.
 func (v valueLint) membersAt(at slot, all []*subschema) (found []*subschema) {
-	v.meter.charge(workPerField * len(all))
+	v.meter.charge(20 * len(all))
 	for _, s := range all {
 		if to := v.membersOf(s).at[at]; to != nil {
 			found = append(found, to)

@@ -41,7 +41,7 @@ func (c *comparison) revived(s *subschema) *subschema {
 	was := new(*s)
 	was.kinds, was.edges = s.declared, slices.Clone(s.edges)
 	for i, e := range was.edges {
-		if e.keyword == "$ref" || e.keyword == "allOf" {
+		if slices.Contains([]string{"$ref", "allOf", "anyOf", "oneOf"}, e.keyword) {
 			was.edges[i].to = c.revived(e.to.resolved())
 		}
 	}
@@ -108,6 +108,11 @@ func (r reader) tells(a, b *subschema, counts tagFilter) bool {
 
 func (r reader) isObject(x shape) bool { return r.kinds.of(x.subschema)&r.among&kindObject != 0 }
 
+// agreeing returns the tags that do not tell next from old.
+func (r reader) agreeing(next, old shape) tagFilter {
+	return func(tag string) bool { return !r.tells(old.subschema, next.subschema, onlyTags(tag)) }
+}
+
 // mistakes reports whether the reader may take a value of next for one of old. It looks at old's discriminators, and at
 // any further tags that are enough to recognize old.
 func (r reader) mistakes(next, old shape) bool {
@@ -117,8 +122,7 @@ func (r reader) mistakes(next, old shape) bool {
 	} else if !tells(everyTag) {
 		return true
 	}
-	agrees := func(tag string) bool { return !tells(onlyTags(tag)) }
-	hasRival := false
+	agrees, hasRival := r.agreeing(next, old), false
 	for _, other := range r.stored {
 		differs := func(counts tagFilter) bool { return r.differ(other.subschema, old.subschema, r.among, counts) }
 		if r.isObject(other) && differs(everyTag) {
@@ -132,8 +136,12 @@ func (r reader) mistakes(next, old shape) bool {
 	} else if next.switchedBy != nil {
 		return !tells(onlyTags(next.switchedBy...))
 	}
-	// Nothing shows which of its tags the reader looks at.
-	return slices.ContainsFunc(sortedKeys(r.tags.of(old.subschema).values), agrees)
+	// Nothing shows which tag the reader looks at. One that has several values in both is taken for data.
+	was, is := r.tags.of(old.subschema).values, r.tags.of(next.subschema).values
+	r.meter.charge(workPerValue * len(was))
+	return slices.ContainsFunc(sortedKeys(was), func(tag string) bool {
+		return is[tag] != nil && min(len(was[tag].list), len(is[tag].list)) == 1 && agrees(tag)
+	})
 }
 
 // isMisled reports whether a shape of the next version can be mistaken for a stored one in a new way. It replaces some
@@ -143,7 +151,8 @@ func (r reader) isMisled(next shape, earlier []shape) bool {
 	earlier = slices.DeleteFunc(slices.Clone(earlier), func(x shape) bool { return differ(x, next) })
 	return slices.ContainsFunc(r.stored, func(old shape) bool {
 		return r.mistakes(next, old) && !slices.ContainsFunc(earlier, func(x shape) bool {
-			return !differ(x, old) || differ(next, old) && r.mistakes(x, old)
+			losesTag := r.tells(old.subschema, x.subschema, r.agreeing(next, old))
+			return !differ(x, old) || differ(next, old) && r.mistakes(x, old) && !losesTag
 		})
 	})
 }

@@ -43,7 +43,7 @@ func ownTags(s *subschema) tagSet {
 
 // addTags changes and returns tags.
 func (c *comparison) addTags(tags, other tagSet) tagSet {
-	c.meter.charge(2 * workPerField * (1 + len(other.values) + len(other.required)))
+	c.meter.charge(4 * workPerField * (1 + len(other.values) + len(other.required)))
 	for name, values := range other.values {
 		if own := tags.values[name]; own == nil || len(values.list) < len(own.list) {
 			tags.values[name] = values

@@ -166,8 +166,8 @@ func TestWorstDescriptions(t *testing.T) {
 			numbered(`"^E|%d":{}`, 1100) + `}}`,
 		"shared parts": `{"properties":{` + numbered(`"E%d":{}`, 1100) + `},"patternProperties":{"^E":{"anyOf":[
 			{"type":"string","allOf":[` + repeated(`{"minLength":1}`, 1100) + `]},{"type":"null"}]}}}`,
-		"a long name": withDefs(`"a":{"properties":{` + numbered(`"%d":{"$ref":"#/$defs/b"}`, 1000) +
-			`}},"b":{"required":["` + strings.Repeat("k", 400_000) + `"]}`),
+		"long names": withDefs(`"a":{"properties":{` + numbered(`"%d":{"$ref":"#/$defs/b"}`, 1000) +
+			`}},"b":{"required":[` + numbered(`"`+strings.Repeat("k", 1000)+`%d"`, 400) + `]}`),
 	} {
 		f := mustCompile(t, file)
 		var before, after runtime.MemStats
