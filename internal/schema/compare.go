@@ -33,7 +33,8 @@ func compareWithin(work int64, run func(*comparison)) (c *comparison, finished b
 		defaults: map[*subschema]*valueSet{}, done: map[compared]bool{}, outlines: outlines{},
 		shapes: map[*subschema][]shape{},
 	}
-	c.tags = summary[tagSet]{own: ownTags, both: c.addTags, either: c.commonTags}
+	c.few = c.fewValues()
+	c.tags = summary[tagSet]{own: c.ownTags, both: c.addTags, either: c.commonTags}
 	return c, withinWork(func() { run(c) })
 }
 
@@ -76,6 +77,7 @@ type compared struct {
 type comparison struct {
 	meter    *meter
 	kinds    *summary[kinds]
+	few      summary[*valueSet]
 	tags     summary[tagSet]
 	defaults map[*subschema]*valueSet
 	outlines outlines

@@ -42,6 +42,9 @@ func TestCompare(t *testing.T) {
 	anyMoney := strings.Replace(paid(1, "EUR"), `"const":"EUR"`, `"enum":["EUR","USD"]`, 1)
 	mayHaveCurrency := strings.ReplaceAll(paid(1, "EUR")+`,`+paid(2, "USD"), `,"in"]`, "]")
 	retiredWithin := circle + `,{"type":"object","oneOf":[` + retired(paid(1, "EUR")) + `]}`
+	const legacy = `{"type":"object","required":["in"],"properties":{"in":{"const":"DEM"}}}`
+	inParts := strings.NewReplacer(`{"const":1}`, `{"allOf":[{"type":"integer"},{"const":1}]}`,
+		`{"const":2}`, `{"allOf":[{"const":2},{"type":"integer"}]}`).Replace(paid(1, "EUR") + `,` + paid(2, "USD"))
 	beside := func(s string) string { return `{"allOf":[{"type":"string","default":"a"}],` + s + `}` }
 	withBase := func(base string) string {
 		return `{"$defs":{"base":` + base + `},"properties":{"A":{"allOf":[{"$ref":"#/$defs/base"},{"type":"object"}]},` +
@@ -91,6 +94,16 @@ func TestCompare(t *testing.T) {
 		{`{"anyOf":[{"type":"object"},{"type":"object","maxProperties":1}]}`,
 			`{"anyOf":[` + untold("a") + `,{"maxProperties":2,` + untold("b")[1:] + `]}`, blurred},
 		{`{"oneOf":[` + twoKinds + `]}`, byKind + twoKinds + `]}`, ""},
+		{`{"anyOf":[` + twoKinds + `,` + legacy + `]}`, `{"anyOf":[` + twoKinds + `,` + legacy + `,` + paid(1, "USD") + `]}`,
+			untellable},
+		{byKind + legacy + `,` + paid(1, "EUR") + `]}`, byKind + legacy + `,` + paid(1, "EUR") + `,` + paid(2, "USD") + `]}`,
+			strings.Replace(untellable, "anyOf", "oneOf", 1)},
+		{`{"anyOf":[` + inParts + `]}`, `{"anyOf":[` + inParts + `,` + paid(1, "BTC") + `]}`, untellable},
+		{`{"oneOf":[` + inParts + `]}`, `{"oneOf":[` + inParts + `,` + circle + `]}`,
+			strings.Replace(untellable, "anyOf", "oneOf", 1)},
+		{byKind + inParts + `]}`, byKind + inParts + `,` + circle + `]}`, ""},
+		{paid(1, "EUR"), `{"anyOf":[` + paid(1, "EUR") + `,` +
+			strings.Replace(paid(1, "USD"), `{"const":1}`, `{"anyOf":[{"const":1},{"type":"null"}]}`, 1) + `]}`, untellable},
 		{paid(1, "EUR"), byKind + twoKinds + `]}`, ""},
 		{byKind + twoKinds + `]}`, byKind + byCurrency + `,` + paid(2, "EUR") + `]}`,
 			mistaken},

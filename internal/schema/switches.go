@@ -113,35 +113,40 @@ func (r reader) agreeing(next, old shape) tagFilter {
 	return func(tag string) bool { return !r.tells(old.subschema, next.subschema, onlyTags(tag)) }
 }
 
-// mistakes reports whether the reader may take a value of next for one of old. It looks at old's discriminators, and at
-// any further tags that are enough to recognize old.
+// shared returns the tags in which the two agree. One that has several values in both is taken for data.
+func (r reader) shared(next, old shape) []string {
+	was, is := r.tags.of(old.subschema).values, r.tags.of(next.subschema).values
+	r.meter.charge(workPerValue * len(was))
+	return slices.DeleteFunc(sortedKeys(was), func(tag string) bool {
+		return is[tag] == nil || min(len(was[tag].list), len(is[tag].list)) > 1 || !r.agreeing(next, old)(tag)
+	})
+}
+
+// mistakes reports whether the reader may take a value of next for one of old. It looks at old's discriminators, or
+// else at any tags that are enough to recognize old.
 func (r reader) mistakes(next, old shape) bool {
 	tells := func(counts tagFilter) bool { return r.tells(old.subschema, next.subschema, counts) }
 	if tells(onlyTags(old.switchedBy...)) || areEnums(old.subschema, next.subschema) {
 		return false
-	} else if !tells(everyTag) {
+	} else if old.switchedBy != nil || !tells(everyTag) {
 		return true
 	}
-	agrees, hasRival := r.agreeing(next, old), false
+	shared, hasRival := r.shared(next, old), false
 	for _, other := range r.stored {
 		differs := func(counts tagFilter) bool { return r.differ(other.subschema, old.subschema, r.among, counts) }
-		if r.isObject(other) && differs(everyTag) {
-			if hasRival = true; !differs(agrees) {
-				return false
-			}
+		if !r.isObject(other) || !differs(everyTag) {
+			continue
+		}
+		hasRival = true
+		lacks := func(tag string) bool { return r.tags.of(other.subschema).values[tag] == nil }
+		if !differs(r.agreeing(next, old)) && !slices.ContainsFunc(shared, lacks) {
+			return false // to tell these two apart, the reader looks at a tag in which next differs
 		}
 	}
-	if hasRival || old.switchedBy != nil {
-		return true
-	} else if next.switchedBy != nil {
+	if !hasRival && next.switchedBy != nil {
 		return !tells(onlyTags(next.switchedBy...))
 	}
-	// Nothing shows which tag the reader looks at. One that has several values in both is taken for data.
-	was, is := r.tags.of(old.subschema).values, r.tags.of(next.subschema).values
-	r.meter.charge(workPerValue * len(was))
-	return slices.ContainsFunc(sortedKeys(was), func(tag string) bool {
-		return is[tag] != nil && min(len(was[tag].list), len(is[tag].list)) == 1 && agrees(tag)
-	})
+	return hasRival || len(shared) > 0
 }
 
 // isMisled reports whether a shape of the next version can be mistaken for a stored one in a new way. It replaces some

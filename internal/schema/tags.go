@@ -33,21 +33,60 @@ type tagSet struct {
 	required map[string]bool
 }
 
-func ownTags(s *subschema) tagSet {
+func (c *comparison) ownTags(s *subschema) tagSet {
 	tags := tagSet{map[string]*valueSet{}, setOf(s.Required)}
-	for _, e := range s.tags() {
-		tags.values[e.name] = e.to.values
+	for _, e := range s.under("properties") {
+		if c.meter.charge(workPerValue); c.kinds.of(e.to) != 0 && c.few.of(e.to) != nil {
+			tags.values[e.name] = c.few.of(e.to)
+		}
 	}
 	return tags
+}
+
+var onlyNull = func() *valueSet {
+	set := new(valueSet)
+	set.add(memberOf(nil))
+	return set
+}()
+
+// fewValues finds a set that has all the values that fit a subschema, or nil.
+func (c *comparison) fewValues() summary[*valueSet] {
+	return summary[*valueSet]{
+		own: func(s *subschema) *valueSet {
+			if s.kinds == kindNull {
+				return onlyNull
+			}
+			return s.values
+		},
+		both: fewer,
+		either: func(choices []edge) *valueSet {
+			all := new(valueSet)
+			for _, e := range choices {
+				values := c.few.of(e.to)
+				if values == nil {
+					return nil
+				}
+				c.meter.charge(workPerValue * (1 + len(values.list)))
+				all.add(values.list...)
+			}
+			return all
+		},
+	}
+}
+
+// fewer returns the smaller set. nil stands for all values.
+func fewer(a, b *valueSet) *valueSet {
+	if a == nil || b != nil && len(b.list) < len(a.list) {
+		return b
+	}
+	return a
 }
 
 // addTags changes and returns tags.
 func (c *comparison) addTags(tags, other tagSet) tagSet {
 	c.meter.charge(4 * workPerField * (1 + len(other.values) + len(other.required)))
 	for name, values := range other.values {
-		if own := tags.values[name]; own == nil || len(values.list) < len(own.list) {
-			tags.values[name] = values
-		}
+		tags.values[name] = fewer(tags.values[name], values)
 	}
 	maps.Copy(tags.required, other.required)
 	return tags
