@@ -50,7 +50,7 @@ func (l *mergeLint) lostBy(r replacement, depth int) (warnings []string, _ error
 	if err != nil {
 		return nil, err
 	}
-	namesFields := r.field == "required" || r.field == "dependentRequired" || layouts[r.field].isMap
+	namesFields := r.field == "required" || r.field == "dependentRequired" || slices.Contains(mapsOfSchemas, r.field)
 	for _, name := range sortedKeys(theirs) {
 		if kept[name] != nil {
 			lost, err := l.lostBy(replacement{name, kept[name], theirs[name]}, depth+1)

@@ -177,7 +177,7 @@ func (d dice) change(file object) {
 			}
 			for _, name := range sortedKeys(v) {
 				if name != "enum" {
-					collect(v[name], !isSchema || !layouts[name].isMap && name != "dependentRequired")
+					collect(v[name], !isSchema || !slices.Contains(mapsOfSchemas, name) && name != "dependentRequired")
 				}
 			}
 		}

@@ -32,19 +32,24 @@ type survey struct {
 	err      error
 }
 
-// layout is how the value of a keyword contains subschemas.
-type layout struct {
-	isMap bool // otherwise it is one subschema, or a list
-	since int  // the first draft in which the library looks there
-}
+var (
+	// holdSchemas are the keywords whose value is a subschema, or a list of them.
+	holdSchemas = []string{
+		"allOf", "anyOf", "oneOf", "not", "if", "then", "else", "items", "prefixItems", "additionalItems", "contains",
+		"unevaluatedItems", "additionalProperties", "propertyNames", "unevaluatedProperties", "contentSchema",
+	}
+	// mapsOfSchemas are those whose value has a subschema under each name.
+	mapsOfSchemas = []string{
+		"properties", "patternProperties", "dependencies", "dependentSchemas", "definitions", "$defs",
+	}
+)
 
-var layouts = map[string]layout{
-	"allOf": {}, "anyOf": {}, "oneOf": {}, "not": {}, "items": {}, "additionalItems": {}, "additionalProperties": {},
-	"properties": {isMap: true}, "patternProperties": {isMap: true}, "dependencies": {isMap: true},
-	"definitions": {isMap: true}, "$defs": {isMap: true, since: 2019}, "dependentSchemas": {isMap: true, since: 2019},
-	"contains": {since: 6}, "propertyNames": {since: 6}, "if": {since: 7}, "then": {since: 7}, "else": {since: 7},
-	"unevaluatedItems": {since: 2019}, "unevaluatedProperties": {since: 2019}, "contentSchema": {since: 2019},
-	"prefixItems": {since: 2020},
+// firstDraftOf returns the first draft in which the library looks for subschemas under the keyword.
+func firstDraftOf(keyword string) int {
+	if keyword == "$defs" || keyword == "contentSchema" {
+		return 2019
+	}
+	return assertions[keyword]
 }
 
 // drafts has the addresses that $schema may have, without their scheme.
@@ -138,14 +143,15 @@ func (s *survey) readTuple(x *place) {
 
 func (s *survey) keyword(x *place, keyword string) {
 	v := x.keywords[keyword]
-	l, hasSchemas := layouts[keyword]
+	isMap := slices.Contains(mapsOfSchemas, keyword)
+	hasSchemas := isMap || slices.Contains(holdSchemas, keyword)
 	visit := func(v value, tokens ...string) {
 		if kindOf(v)&(kindObject|kindBoolean) == 0 {
 			s.meter.charge(workOfRule(v))
 			return
 		}
 		inner := x.within(tokens...)
-		inner.isHidden = x.isHidden || l.since > x.draft
+		inner.isHidden = x.isHidden || firstDraftOf(keyword) > x.draft
 		inner.isDefinition = keyword == "$defs" || keyword == "definitions"
 		s.visit(v, inner)
 	}
@@ -154,7 +160,7 @@ func (s *survey) keyword(x *place, keyword string) {
 	switch _, asserts := assertions[keyword]; {
 	case keyword == "additionalProperties" && kindOf(v) == kindBoolean: // the library compiles no subschema for it
 		s.meter.charge(workOfRule(v))
-	case l.isMap && isObject:
+	case isMap && isObject:
 		s.meter.charge(2500)
 		for _, name := range sortedKeys(fields) {
 			visit(fields[name], keyword, name)
@@ -163,7 +169,7 @@ func (s *survey) keyword(x *place, keyword string) {
 		for i, item := range list {
 			visit(item, keyword, strconv.Itoa(i))
 		}
-	case hasSchemas && !l.isMap:
+	case hasSchemas && !isMap:
 		visit(v, keyword)
 	case asserts && keyword != "const" || hasSchemas || keyword == "$vocabulary" || !isObject && !isList:
 		s.meter.charge(workOfRule(v))

@@ -58,20 +58,24 @@ func (c *comparison) fewValues() summary[*valueSet] {
 			}
 			return s.values
 		},
-		both: fewer,
-		either: func(choices []edge) *valueSet {
-			all := new(valueSet)
-			for _, e := range choices {
-				values := c.few.of(e.to)
-				if values == nil {
-					return nil
-				}
-				c.meter.charge(workPerValue * (1 + len(values.list)))
-				all.add(values.list...)
-			}
-			return all
-		},
+		both:   fewer,
+		either: func(choices []edge) *valueSet { return c.joined(choices, c.few.of) },
 	}
+}
+
+// joined returns the values that any of the alternatives has. It is nil if one of them has no set.
+func (c *comparison) joined(choices []edge, valuesOf func(*subschema) *valueSet) *valueSet {
+	c.meter.charge(workPerValue * len(choices))
+	all := new(valueSet)
+	for _, e := range choices {
+		values := valuesOf(e.to)
+		if values == nil {
+			return nil
+		}
+		c.meter.charge(workPerValue * len(values.list))
+		all.add(values.list...)
+	}
+	return all
 }
 
 // fewer returns the smaller set. nil stands for all values.
@@ -96,21 +100,10 @@ func (c *comparison) addTags(tags, other tagSet) tagSet {
 func (c *comparison) commonTags(choices []edge) tagSet {
 	first, common := c.tags.of(choices[0].to), tagSet{map[string]*valueSet{}, map[string]bool{}}
 	for name := range first.values {
-		all, isRequired := new(valueSet), true
-		for _, e := range choices {
-			tags := c.tags.of(e.to)
-			if c.meter.charge(workPerValue); all != nil && tags.values[name] != nil {
-				c.meter.charge(workPerValue * len(tags.values[name].list))
-				all.add(tags.values[name].list...)
-			} else {
-				all = nil
-			}
-			isRequired = isRequired && tags.required[name]
-		}
-		if all != nil {
+		if all := c.joined(choices, func(s *subschema) *valueSet { return c.tags.of(s).values[name] }); all != nil {
 			common.values[name] = all
 		}
-		if isRequired {
+		if !slices.ContainsFunc(choices, func(e edge) bool { return !c.tags.of(e.to).required[name] }) {
 			common.required[name] = true
 		}
 	}
